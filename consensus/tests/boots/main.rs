@@ -1,4 +1,5 @@
-//! Visits every state of three nodes that boot, one of them with a faulty disk, and of five, two of them with old disks. No
+//! Visits every state of three nodes that boot, one of them with a faulty disk; of five, two of them with old disks; and of three while
+//! one is replaced. No
 //! acknowledged write is lost, no term has two leaders, and no two processes of one node count. Each rule is needed:
 //! without it, the search finds the shortest way to a violation.
 //!
@@ -14,9 +15,11 @@
 
 mod five;
 mod model;
+mod seats;
 
 use five::{Counts, Five, Node};
 use model::{Bounds, Fault, State, Step};
+use seats::{Seats, Without};
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
@@ -398,4 +401,30 @@ fn with_a_dead_node_five_nodes_elect_a_leader_after_a_node_and_then_the_leader_r
         panic!("a stricter rule loses nothing");
     };
     assert_eq!(full, 0, "node 3 waits for node 4, and node 4 for node 3");
+}
+
+#[test]
+fn a_new_node_and_the_one_that_it_replaces_never_both_count() {
+    for runs_on in [false, true] {
+        is_sound(&Seats { without: None, runs_on });
+    }
+}
+
+#[test]
+fn each_rule_for_replaced_nodes_is_needed() {
+    for (without, runs_on) in [
+        (Without::TheLossBeforeTheSignature, true),
+        (Without::TheSameBoot, false),
+        (Without::FencesInAnswers, false),
+    ] {
+        let model = Seats {
+            without: Some(without),
+            runs_on,
+        };
+        let Found::Violation(wrong, way) = search(&model, true) else {
+            panic!("the model is blind to {without:?}");
+        };
+        println!("{without:?}: {wrong}: {way:#?}");
+        assert_eq!(wrong, "a seat counts twice");
+    }
 }
