@@ -159,7 +159,10 @@ pub(crate) async fn work(member: Arc<Member>, mut news: mpsc::UnboundedReceiver<
                     saying.spawn(said);
                 }
             }
-            Some(said) = saying.join_next() => work.hear(said.unwrap_or_default()),
+            Some(said) = saying.join_next() => match said {
+                Ok(said) => work.hear(said),
+                Err(fault) => tracing::error!(%fault, "fragments are not confirmed; they will be"),
+            },
             _ = sweep.tick() => work.sweep(&member).await,
             received = news.recv() => match received {
                 Some(News::Dealt(dealt)) => work.take(&member, dealt.index, dealt.secret, dealt.version),

@@ -259,6 +259,38 @@ fn a_helper_gives_no_part_for_what_it_should_not() {
     simulate(1, None, play).unwrap();
 }
 
+/// Two of three nodes burn down, the second before the first one's successor has its fragments.
+#[test]
+fn what_too_few_nodes_hold_is_reported_as_missing_and_the_rest_goes_on() {
+    let play = async {
+        let (world, mut agent) = world(false).await;
+        let cluster = &world.cluster;
+        cluster.burn(LOSER);
+        // It stores nothing for a while.
+        let disk = &cluster.machines[&21].disk;
+        disk.set_sync_delay(Duration::from_millis(500));
+        world.operator.replace(cluster, &[LOSER], &[21]).await;
+        let lacks = |node| {
+            move |cluster: &crate::cluster::Cluster| {
+                let status = cluster.member(node).map(|member| status(&member));
+                status.is_some_and(|status| status.state == "serving" && status.fragments_missing == 1)
+            }
+        };
+        assert!(cluster.eventually(WITHIN, lacks(21)).await);
+        cluster.burn(1);
+        disk.set_sync_delay(Duration::ZERO);
+        world.operator.replace(cluster, &[1], &[22]).await;
+        for node in [21, 22] {
+            assert!(cluster.eventually(WITHIN, lacks(node)).await, "node {node}");
+        }
+        let refused = agent.client().get(&KEY.path(), None, "").await.unwrap_err();
+        assert_eq!(refused.code, Code::NoValidFragment, "{refused}");
+        assert!(agent.put(KEY, Level::Full).await);
+        agent.client().get(&KEY.path(), None, "").await.unwrap();
+    };
+    simulate(1, None, play).unwrap();
+}
+
 /// A new node knows none of them, and must not believe what an old copy of a disk says.
 #[test]
 fn who_answers_a_booted_node_names_the_newest_boots_of_the_others() {

@@ -185,6 +185,14 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
         entry.address.clone_from(&status.address);
         moved += 1;
     }
+    let elsewhere = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let elsewhere: BTreeSet<u32> = elsewhere.flat_map(|status| &status.moved).map(|one| one.node).collect();
+    if let Some(node) = elsewhere.first().filter(|_| moved == 0) {
+        let told = format!("node {node} has moved, and its configuration still names its old address");
+        return Err(
+            usage(told).next("correct `address` in /etc/symbolon/node.toml on that machine, and restart the node")
+        );
+    }
     if moved == 0 {
         say("every node is where the others look for it");
         return Ok(crate::DONE);
