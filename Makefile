@@ -93,7 +93,7 @@ bench: setup
 
 # What `symbolon run --proxy` and `symbolon mcp serve` cost, beside a direct connection.
 bench-proxy: build
-	cargo bench -p symbolon-gateway --bench proxy
+	cargo bench -p symbolon-proxy --bench proxy
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/cost
 
 # Each target for SECONDS (60) of CPU time, all or those in TARGETS; needs a nightly compiler and cargo-fuzz, and says so.

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use symbolon_gateway::journal::{Asked, Ended, Journal};
-use symbolon_gateway::refusal::Refusal;
+use symbolon_proxy::journal::{Asked, Ended, Journal};
+use symbolon_proxy::refusal::Refusal;
 
 use crate::child::tell;
 use crate::failure::{Error, file, local, usage};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use symbolon_client::{Client, Endpoint, Identity, Options, Unsealer};
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::AwsLc;
-use symbolon_gateway::clients::MARK;
+use symbolon_proxy::clients::MARK;
 use symbolon_wire::path::Path;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;

@@ -25,7 +25,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum as _};
 use serde::Deserialize;
 use symbolon_devcluster::Paths;
-use symbolon_gateway::apis::{Apis, Entry};
+use symbolon_proxy::apis::{Apis, Entry};
 
 use crate::failure::{Error, file, local};
 use crate::limits::{CONFIG_BYTES_MAX, TIMEOUT};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use symbolon_gateway::trial::Trial;
+use symbolon_proxy::trial::Trial;
 
 use crate::on_a_cluster::{World, text};
 

@@ -93,7 +93,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     // The proxy between a program and its APIs; knows nothing of clusters.
-    ("symbolon-gateway", &["symbolon-web", "symbolon-crypto"]),
+    ("symbolon-proxy", &["symbolon-web", "symbolon-crypto"]),
     // Changes passwords where they count; whoever asks brings the records.
     ("symbolon-rotation", &["symbolon-web", "symbolon-crypto"]),
     // `symbolon dev` and `symbolon demo` start local clusters.
@@ -101,7 +101,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
         "symbolon-cli",
         &[
             "symbolon-client",
-            "symbolon-gateway",
+            "symbolon-proxy",
             "symbolon-web",
             "symbolon-logins",
             "symbolon-rotation",

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use symbolon_gateway::mask::{Mask, Masked};
+use symbolon_proxy::mask::{Mask, Masked};
 
 use super::ready::ready;
 use crate::limits::{PIPE_BYTES, QUIET};

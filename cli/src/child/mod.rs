@@ -32,7 +32,7 @@ use std::thread::{self, JoinHandle};
 use nix::sys::signal::{Signal, kill, raise};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use symbolon_gateway::mask::Masked;
+use symbolon_proxy::mask::Masked;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::failure::{Error, local};

@@ -10,7 +10,7 @@ use symbolon_devcluster::dump::core_dump;
 use symbolon_devcluster::leak::{Needle, Needles, scan, scan_process};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
-use symbolon_gateway::trial::Trial;
+use symbolon_proxy::trial::Trial;
 use symbolon_wire::codes::Exit;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{sleep, timeout};

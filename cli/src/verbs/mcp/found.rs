@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use symbolon_client::Client;
-use symbolon_gateway::apis::Apis;
-use symbolon_gateway::host::{HTTPS, Target};
+use symbolon_proxy::apis::Apis;
+use symbolon_proxy::host::{HTTPS, Target};
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use symbolon_gateway::apis::{Apis, KeyPlacement};
-use symbolon_gateway::mask::is_everyday;
+use symbolon_proxy::apis::{Apis, KeyPlacement};
+use symbolon_proxy::mask::is_everyday;
 
 /// How a server gets a key that leaves a client's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::apis::Apis;
-use symbolon_gateway::bound::Bound;
-use symbolon_gateway::clients::variables;
-use symbolon_gateway::host::Host;
-use symbolon_gateway::journal::Nowhere;
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::roots::Roots;
-use symbolon_gateway::rules::Rules;
-use symbolon_gateway::trial::Trial;
-use symbolon_gateway::upstream::Upstream;
+use symbolon_proxy::apis::Apis;
+use symbolon_proxy::bound::Bound;
+use symbolon_proxy::clients::variables;
+use symbolon_proxy::host::Host;
+use symbolon_proxy::journal::Nowhere;
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::roots::Roots;
+use symbolon_proxy::rules::Rules;
+use symbolon_proxy::trial::Trial;
+use symbolon_proxy::upstream::Upstream;
 use symbolon_wire::codes::Exit;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -238,15 +238,15 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         ..Upstream::of_this_machine(Roots::only(trial.root()).store())
     };
     let bound = vec![Arc::new(bound.map_err(|error| failed(&error))?)];
-    let gateway = Gateway::start(bound, upstream, Arc::new(Nowhere))
+    let server = Proxy::start(bound, upstream, Arc::new(Nowhere))
         .await
         .map_err(|error| failed(&error))?;
 
     let variable = |name: &str| std::env::var_os(name);
     let roots = Roots::of_this_machine(variable).map_err(|error| failed(&error))?;
     let mut folder = Files::default();
-    let files = folder.for_clients(&roots, &gateway, &Guard::new(&[]))?;
-    let variables = variables(&gateway, &files, variable);
+    let files = folder.for_clients(&roots, &server, &Guard::new(&[]))?;
+    let variables = variables(&server, &files, variable);
 
     let mut records = Vec::new();
     let mut all_work = true;

@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path as FilePath, PathBuf};
 
-use symbolon_gateway::clients;
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::roots::Roots;
+use symbolon_proxy::clients;
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::roots::Roots;
 use symbolon_wire::path::Path;
 use tempfile::TempDir;
 
@@ -16,7 +16,7 @@ use crate::failure::{Error, file, local};
 use crate::limits::STARTED_WITHIN;
 use crate::settings::home;
 use crate::verbs::run::guard::Guard;
-use crate::verbs::run::proxy::Proxy;
+use crate::verbs::run::proxy::Proxying;
 
 /// Linux keeps this folder in memory, so that nothing reaches a disk.
 const MEMORY: &str = "/dev/shm";
@@ -68,10 +68,10 @@ impl Files {
     pub(super) fn for_clients(
         &mut self,
         roots: &Roots,
-        gateway: &Gateway,
+        server: &Proxy,
         guard: &Guard,
     ) -> Result<clients::Files, Error> {
-        let authority = gateway.authority().der();
+        let authority = server.authority().der();
         let pem = self.write("certificates.pem", roots.pem_with(authority).as_bytes())?;
         // Few users have these files.
         let given = |variable: &str, name: &str| {
@@ -83,11 +83,11 @@ impl Files {
             guard.text(text.unwrap_or_default())
         };
         let settings = [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| given("", name));
-        let npm = clients::npm(&given("npm_config_userconfig", ".npmrc"), gateway);
+        let npm = clients::npm(&given("npm_config_userconfig", ".npmrc"), server);
         let python = self.shared()?.join("python");
         std::fs::create_dir(&python).map_err(|error| file(&python, &error))?;
         write(python.join(clients::PYTHON.0), clients::PYTHON.1.as_bytes(), 0o644)?;
-        let authority_pem = gateway.authority().pem().as_bytes();
+        let authority_pem = server.authority().pem().as_bytes();
         write(python.join("authority.pem"), authority_pem, 0o644)?;
         Ok(clients::Files {
             java: self.write("certificates.jks", &roots.java_with(authority))?,
@@ -102,14 +102,14 @@ impl Files {
 
     /// The system's files of trusted certificates, each with a copy to which the run's authority is added: libraries such
     /// as libcurl read no variable.
-    pub(super) fn system_certificates(&mut self, proxy: &Proxy) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+    pub(super) fn system_certificates(&mut self, proxy: &Proxying) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
         let found: BTreeSet<PathBuf> = SYSTEM
             .iter()
             .filter_map(|place| FilePath::new(place).canonicalize().ok())
             .collect();
         let copy = |(number, place): (usize, PathBuf)| {
             let mut text = std::fs::read(&place).map_err(|error| file(&place, &error))?;
-            text.extend(format!("\n{}", proxy.gateway.authority().pem()).into_bytes());
+            text.extend(format!("\n{}", proxy.server.authority().pem()).into_bytes());
             let copy = self.write(&format!("system-{number}.pem"), &text)?;
             Ok((copy, place))
         };

@@ -8,7 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::sync::Arc;
 
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::bound::Bound;
+use symbolon_proxy::bound::Bound;
 use zeroize::Zeroizing;
 
 use super::proxy::Key;

@@ -7,8 +7,8 @@ use std::io::{self, IsTerminal};
 use std::path::{Path as FilePath, PathBuf};
 
 use symbolon_client::Client;
-use symbolon_gateway::apis::Site;
-use symbolon_gateway::host::HTTPS;
+use symbolon_proxy::apis::Site;
+use symbolon_proxy::host::HTTPS;
 
 use crate::agree::answer;
 use crate::failure::{Error, file, usage};

@@ -8,8 +8,8 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use symbolon_gateway::host::{HTTP, HTTPS, Reach};
-use symbolon_gateway::proxy::{Gateway, OwnNetwork};
+use symbolon_proxy::host::{HTTP, HTTPS, Reach};
+use symbolon_proxy::proxy::{OwnNetwork, Proxy};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::spawn_blocking;
 
@@ -18,7 +18,7 @@ use crate::failure::{Error, file, local, usage};
 use crate::output::say;
 use crate::settings::home;
 use crate::verbs::run::files::Files;
-use crate::verbs::run::proxy::{Options, Proxy};
+use crate::verbs::run::proxy::{Options, Proxying};
 use crate::verbs::run::serve::serve;
 
 /// The list of name servers, and one that names only the proxy.
@@ -34,7 +34,7 @@ const AGENTS: [(&str, &str); 5] = [
     ("opencode", ".local/share/opencode"),
 ];
 
-impl Proxy {
+impl Proxying {
     /// Limits the command as the options want it.
     pub(super) fn limit(
         &self,
@@ -62,11 +62,11 @@ impl Proxy {
             Ok((*port, listener))
         };
         let served = options.serve.iter().map(open).collect::<Result<Vec<_>, Error>>()?;
-        let gateway = Arc::clone(&self.gateway);
+        let server = Arc::clone(&self.server);
         self.threads.spawn(async move {
             // If this fails, the launcher fails too, and says why.
             if let Ok(Ok(doors)) = spawn_blocking(move || Doors::of_command(&launcher)).await {
-                open_doors(doors, &gateway, served).ok();
+                open_doors(doors, &server, served).ok();
             }
         });
         let sites = self
@@ -81,7 +81,7 @@ impl Proxy {
         Ok(Network {
             doors,
             ports: Ports {
-                proxy: self.gateway.address().port(),
+                proxy: self.server.address().port(),
                 any: any.into_iter().collect(),
                 served: options.serve.clone(),
             },
@@ -130,13 +130,13 @@ fn warn_of_home(writable: &[PathBuf], words: &[OsString]) {
     }
 }
 
-fn open_doors(doors: Doors, gateway: &Gateway, served: Vec<(u16, std::net::TcpListener)>) -> io::Result<()> {
+fn open_doors(doors: Doors, server: &Proxy, served: Vec<(u16, std::net::TcpListener)>) -> io::Result<()> {
     let listener = |socket: std::net::TcpListener| {
         socket.set_nonblocking(true)?;
         TcpListener::from_std(socket)
     };
     doors.names.set_nonblocking(true)?;
-    gateway.serve(OwnNetwork {
+    server.serve(OwnNetwork {
         names: UdpSocket::from_std(doors.names)?,
         proxy: listener(doors.proxy)?,
         any: doors.any.into_iter().map(listener).collect::<io::Result<_>>()?,

@@ -1,7 +1,7 @@
 //! Which of a command's values are masked in its output.
 
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::mask::{MASKED_BYTES_MIN, Masked, is_everyday};
+use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked, is_everyday};
 use symbolon_wire::path::Path;
 
 use super::guard::Guard;
@@ -87,7 +87,7 @@ fn password(value: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use symbolon_gateway::mask::Mask;
+    use symbolon_proxy::mask::Mask;
 
     #[test]
     fn secrets_are_masked_and_settings_are_not() {

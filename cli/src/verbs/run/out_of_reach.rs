@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use symbolon_gateway::clients::MARK;
+use symbolon_proxy::clients::MARK;
 
-use super::proxy::Proxy;
+use super::proxy::Proxying;
 use crate::output::{counted, say};
 
 /// Tells the user what a container needs to reach the proxy.
@@ -24,8 +24,8 @@ pub(super) fn tell_of_containers(words: &[OsString]) {
 }
 
 /// Tells the user which processes of the command still run: the proxy ends with the command, so they cannot use it.
-pub(super) fn tell_of_processes_left(proxy: &Proxy) {
-    let mark = format!("{MARK}={} ", proxy.gateway.address());
+pub(super) fn tell_of_processes_left(proxy: &Proxying) {
+    let mark = format!("{MARK}={} ", proxy.server.address());
     let this_program = fs::read_link("/proc/self/exe").ok();
     let is_ours = |process: &Path| {
         // Helpers of the run itself end with it.

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::apis::{Apis, BadService, Service, Site, Wanted};
-use symbolon_gateway::bound::Bound;
-use symbolon_gateway::clients::variables;
-use symbolon_gateway::host::{Host, Reach, Target};
-use symbolon_gateway::journal::Journal;
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::roots::Roots;
-use symbolon_gateway::rules::{Allowed, Rules};
-use symbolon_gateway::upstream::Upstream;
+use symbolon_proxy::apis::{Apis, BadService, Service, Site, Wanted};
+use symbolon_proxy::bound::Bound;
+use symbolon_proxy::clients::variables;
+use symbolon_proxy::host::{Host, Reach, Target};
+use symbolon_proxy::journal::Journal;
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::roots::Roots;
+use symbolon_proxy::rules::{Allowed, Rules};
+use symbolon_proxy::upstream::Upstream;
 use symbolon_wire::path::Path;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -243,9 +243,9 @@ impl Drop for Threads {
 }
 
 /// The proxy, for as long as the command runs.
-pub(super) struct Proxy {
+pub(super) struct Proxying {
     /// Listens until it is dropped.
-    pub(super) gateway: Arc<Gateway>,
+    pub(super) server: Arc<Proxy>,
     pub(super) threads: Threads,
     pub(super) keys: Vec<Key>,
     pub(super) log: Arc<Log>,
@@ -253,7 +253,7 @@ pub(super) struct Proxy {
     pub(super) variables: Vec<(String, OsString)>,
 }
 
-impl Proxy {
+impl Proxying {
     /// Tells a user whose command failed what may be missing: APIs that it has not called through the proxy, and servers that
     /// `--lock` closes without a word.
     pub(super) fn tell_if_unused(&self, options: &Options) {
@@ -308,7 +308,7 @@ impl Options {
         guard: &Guard,
         files: &mut Files,
         settings: &Settings,
-    ) -> Result<Proxy, Error> {
+    ) -> Result<Proxying, Error> {
         self.check(&keys)?;
         let of_log = |key: &Key| runs::Api {
             name: key.bound.service.name.clone(),
@@ -340,17 +340,17 @@ impl Options {
         let bound = keys.iter().map(|key| Arc::clone(&key.bound)).collect();
         let journal: Arc<dyn Journal> = Arc::clone(&log) as _;
         let failed = |error: &dyn std::fmt::Display| local(format!("the proxy does not start: {error}"));
-        let started = threads.spawn(Gateway::start(bound, upstream, journal));
+        let started = threads.spawn(Proxy::start(bound, upstream, journal));
         let started = started.ok_or_else(|| failed(&"its threads have ended"))?;
-        let gateway = while_waiting("starting the proxy", started)
+        let server = while_waiting("starting the proxy", started)
             .await
             .map_err(|error| failed(&error))?
             .map_err(|error| failed(&error))?;
 
-        let files = files.for_clients(&roots, &gateway, guard)?;
-        Ok(Proxy {
-            variables: variables(&gateway, &files, |name| guard.variable(name)),
-            gateway: Arc::new(gateway),
+        let files = files.for_clients(&roots, &server, guard)?;
+        Ok(Proxying {
+            variables: variables(&server, &files, |name| guard.variable(name)),
+            server: Arc::new(server),
             threads,
             keys,
             log,

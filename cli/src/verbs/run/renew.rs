@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::select_all;
 use symbolon_client::{Client, Error};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::bound::Closed;
+use symbolon_proxy::bound::Closed;
 use symbolon_wire::Code;
 use tokio::time::{sleep, timeout};
 

@@ -9,9 +9,9 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue};
 use rand::Rng;
 use serde_json::json;
-use symbolon_gateway::apis::Entry;
-use symbolon_gateway::clients::{self, variables};
-use symbolon_gateway::roots::Roots;
+use symbolon_proxy::apis::Entry;
+use symbolon_proxy::clients::{self, variables};
+use symbolon_proxy::roots::Roots;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
@@ -28,14 +28,14 @@ struct Programs {
 impl Programs {
     async fn new() -> Self {
         let (world, folder) = (World::new().await, tempfile::tempdir().unwrap());
-        let (roots, own) = (Roots::only(&world.api.root), world.gateway.authority().der().clone());
+        let (roots, own) = (Roots::only(&world.api.root), world.proxy.authority().der().clone());
         std::fs::write(folder.path().join("roots.pem"), roots.pem_with(&own)).unwrap();
         std::fs::write(folder.path().join("roots.jks"), roots.java_with(&own)).unwrap();
         std::fs::write(folder.path().join("proxy.cjs"), clients::NODE).unwrap();
         let (name, text) = clients::PYTHON;
         std::fs::create_dir(folder.path().join("python")).unwrap();
         std::fs::write(folder.path().join("python").join(name), text).unwrap();
-        let authority = world.gateway.authority().pem();
+        let authority = world.proxy.authority().pem();
         std::fs::write(folder.path().join("python/authority.pem"), authority).unwrap();
         Self { world, folder }
     }
@@ -64,7 +64,7 @@ impl Programs {
         command
             .env("PATH", std::env::var_os("PATH").unwrap())
             .env("HOME", self.folder.path());
-        command.envs(variables(&self.world.gateway, &files, |_| None));
+        command.envs(variables(&self.world.proxy, &files, |_| None));
         command.output().await.unwrap()
     }
 

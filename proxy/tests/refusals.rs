@@ -8,7 +8,7 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use symbolon_gateway::rules::{Allowed, Rules};
+use symbolon_proxy::rules::{Allowed, Rules};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -98,7 +98,7 @@ async fn inner_addresses_are_refused_and_the_checked_one_is_dialled() {
         let answer = world.send("api.openai.com", get("/"), "").await;
         assert_eq!(answer.status(), StatusCode::FORBIDDEN, "{address}");
     }
-    let own = world.gateway.address();
+    let own = world.proxy.address();
     for literal in ["169.254.169.254:80", "[::1]:80", "2130706433:80", &own.to_string()] {
         if let Ok(address) = literal.split(':').next().unwrap().parse::<u32>() {
             // Resolvers interpret a number as an address.
@@ -244,7 +244,7 @@ async fn a_withdrawn_key_ends_open_streams_at_once_and_is_not_used_again() {
     world.api.more.add_permits(1);
     stream.frame().await.unwrap().unwrap();
 
-    world.gateway.bound()[0].withdraw();
+    world.proxy.bound()[0].withdraw();
     assert!(
         timeout(SOON, stream.frame()).await.unwrap().unwrap().is_err(),
         "the stream breaks off"
@@ -264,7 +264,7 @@ async fn a_withdrawn_key_ends_open_streams_at_once_and_is_not_used_again() {
 #[tokio::test]
 async fn the_proxy_serves_nobody_without_its_login_and_shows_no_key() {
     let world = World::new().await;
-    let address = world.gateway.address();
+    let address = world.proxy.address();
     let ask = |request: String| async move {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -297,7 +297,7 @@ async fn the_proxy_serves_nobody_without_its_login_and_shows_no_key() {
 #[tokio::test]
 async fn a_key_never_travels_in_the_clear() {
     let world = World::new().await;
-    let stream = TcpStream::connect(world.gateway.address()).await.unwrap();
+    let stream = TcpStream::connect(world.proxy.address()).await.unwrap();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     let login = format!("Bearer {}", world.placeholder());

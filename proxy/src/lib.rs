@@ -1,6 +1,6 @@
 //! Lets a program use keys that it never sees.
 //!
-//! [`proxy::Gateway`] listens on loopback while one program runs. It adds the key to requests to each API that has one
+//! [`proxy::Proxy`] listens on loopback while one program runs. It adds the key to requests to each API that has one
 //! [`bound`](bound::Bound), and masks the key in answers ([`mask`]).
 //!
 //! ```text

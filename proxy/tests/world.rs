@@ -17,13 +17,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::apis::{Apis, Service};
-use symbolon_gateway::bound::Bound;
-use symbolon_gateway::host::Host;
-use symbolon_gateway::journal::{Asked, Ended, Journal};
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::rules::Rules;
-use symbolon_gateway::upstream::{Network, Upstream};
+use symbolon_proxy::apis::{Apis, Service};
+use symbolon_proxy::bound::Bound;
+use symbolon_proxy::host::Host;
+use symbolon_proxy::journal::{Asked, Ended, Journal};
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::rules::Rules;
+use symbolon_proxy::upstream::{Network, Upstream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -97,7 +97,7 @@ pub(crate) struct World {
     pub(crate) api: Api,
     pub(crate) network: Arc<Recorded>,
     pub(crate) lines: Arc<Lines>,
-    pub(crate) gateway: Gateway,
+    pub(crate) proxy: Proxy,
 }
 
 /// The API that a user means.
@@ -172,19 +172,19 @@ impl World {
             bound("github=prod/github", "ghp_another0123456789", Rules::default()),
         ];
         let lines = Arc::new(Lines::default());
-        let gateway = Gateway::start(bound, upstream, Arc::clone(&lines) as Arc<dyn Journal>)
+        let proxy = Proxy::start(bound, upstream, Arc::clone(&lines) as Arc<dyn Journal>)
             .await
             .unwrap();
         Self {
             api,
             network,
             lines,
-            gateway,
+            proxy,
         }
     }
 
     pub(crate) fn placeholder(&self) -> &str {
-        &self.gateway.bound()[0].placeholder
+        &self.proxy.bound()[0].placeholder
     }
 
     pub(crate) fn dialled(&self) -> Vec<SocketAddr> {
@@ -208,7 +208,7 @@ impl World {
 
     /// The proxy's login as a client sends it.
     pub(crate) fn login(&self) -> String {
-        let url: http::Uri = self.gateway.url().parse().unwrap();
+        let url: http::Uri = self.proxy.url().parse().unwrap();
         let (user, _) = url.authority().unwrap().as_str().split_once('@').unwrap();
         use base64::Engine;
         format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(user))
@@ -216,7 +216,7 @@ impl World {
 
     /// Opens a tunnel. Returns its stream, or the proxy's answer if it refuses.
     pub(crate) async fn tunnel(&self, host: &str) -> Result<TcpStream, String> {
-        let mut stream = TcpStream::connect(self.gateway.address()).await.unwrap();
+        let mut stream = TcpStream::connect(self.proxy.address()).await.unwrap();
         let login = self.login();
         let ask = format!("CONNECT {host} HTTP/1.1\r\nHost: {host}\r\nProxy-Authorization: {login}\r\n\r\n");
         stream.write_all(ask.as_bytes()).await.unwrap();
@@ -253,9 +253,7 @@ impl World {
         root: Option<&CertificateDer<'static>>,
     ) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
-        roots
-            .add(root.unwrap_or(self.gateway.authority().der()).clone())
-            .unwrap();
+        roots.add(root.unwrap_or(self.proxy.authority().der()).clone()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -9,12 +9,12 @@ use hyper::client::conn::http1;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::bound::Bound;
-use symbolon_gateway::journal::Journal;
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::roots::Roots;
-use symbolon_gateway::rules::Rules;
-use symbolon_gateway::upstream::Upstream;
+use symbolon_proxy::bound::Bound;
+use symbolon_proxy::journal::Journal;
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::roots::Roots;
+use symbolon_proxy::rules::Rules;
+use symbolon_proxy::upstream::Upstream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -52,10 +52,10 @@ async fn the_api_sees_the_key_and_the_client_its_placeholder_alone() {
 #[tokio::test]
 async fn a_base_url_leads_to_the_api_too() {
     let world = World::new().await;
-    let stream = TcpStream::connect(world.gateway.address()).await.unwrap();
+    let stream = TcpStream::connect(world.proxy.address()).await.unwrap();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let url = world.gateway.base_url("openai") + "/v1/models";
+    let url = world.proxy.base_url("openai") + "/v1/models";
     let path = url.split_once("127.0.0.1").unwrap().1.split_once('/').unwrap().1;
     let request = get(&format!("/{path}"))
         .header(header::HOST, "127.0.0.1")
@@ -178,7 +178,7 @@ async fn a_client_that_names_the_whole_address_gets_all_that_a_tunnel_gives() {
             .header(header::AUTHORIZATION, "Bearer own-login");
         let request = request.body(Full::new(Bytes::new())).unwrap();
         async {
-            let stream = TcpStream::connect(world.gateway.address()).await.unwrap();
+            let stream = TcpStream::connect(world.proxy.address()).await.unwrap();
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
             tokio::spawn(connection);
             text(sender.send_request(request).await.unwrap()).await
@@ -199,10 +199,10 @@ async fn a_client_that_names_the_whole_address_gets_all_that_a_tunnel_gives() {
 async fn a_client_that_begins_tls_without_a_tunnel_reaches_the_api_that_it_names() {
     let world = World::new().await;
     let connect = async |name: &str| {
-        let stream = TcpStream::connect(world.gateway.address()).await.unwrap();
+        let stream = TcpStream::connect(world.proxy.address()).await.unwrap();
         world.secure(stream, name, "http/1.1", None).await.unwrap()
     };
-    let base = world.gateway.base_url("openai");
+    let base = world.proxy.base_url("openai");
     let base = base.split_once("127.0.0.1").unwrap().1.split_once('/').unwrap().1;
     for (name, path) in [
         ("api.openai.com", "/v1".to_owned()),
@@ -223,7 +223,7 @@ async fn a_client_that_begins_tls_without_a_tunnel_reaches_the_api_that_it_names
 async fn a_host_gets_each_key_whose_placeholder_a_request_holds() {
     let world = World::new().await;
     let [openai, second] = ["openai", "second"].map(|name| {
-        let bound = world.gateway.bound().iter().find(|bound| bound.service.name == name);
+        let bound = world.proxy.bound().iter().find(|bound| bound.service.name == name);
         bound.unwrap().placeholder.clone()
     });
     let request = get("/")
@@ -247,7 +247,7 @@ async fn a_host_gets_each_key_whose_placeholder_a_request_holds() {
 async fn a_request_for_several_regions_gets_the_signature_that_those_take() {
     let world = World::new().await;
     let aws = world
-        .gateway
+        .proxy
         .bound()
         .iter()
         .find(|bound| bound.service.name == "aws")
@@ -306,7 +306,7 @@ async fn a_websocket_passes_both_ways_and_is_masked() {
 async fn requests_go_through_an_existing_proxy() {
     let company = World::new().await;
     let upstream = Upstream {
-        company: Matcher::builder().https(company.gateway.url()).build(),
+        company: Matcher::builder().https(company.proxy.url()).build(),
         ..Upstream::of_this_machine(Roots::only(&company.api.root).store())
     };
     let bound = Bound::new(
@@ -317,7 +317,7 @@ async fn requests_go_through_an_existing_proxy() {
     .unwrap();
     let lines = Arc::<Lines>::default();
     let world = World {
-        gateway: Gateway::start(vec![Arc::new(bound)], upstream, Arc::clone(&lines) as Arc<dyn Journal>)
+        proxy: Proxy::start(vec![Arc::new(bound)], upstream, Arc::clone(&lines) as Arc<dyn Journal>)
             .await
             .unwrap(),
         api: company.api.clone(),

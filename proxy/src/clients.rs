@@ -8,7 +8,7 @@ use http::Uri;
 
 use crate::bound::Bound;
 use crate::host::{HTTPS, Host, Target};
-use crate::proxy::Gateway;
+use crate::proxy::Proxy;
 
 /// Clients look for the proxy here. curl reads only the lower-case `http_proxy`.
 const PROXY: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
@@ -80,9 +80,9 @@ pub fn wget(given: &str, pem: &Path) -> String {
 /// The user's settings of npm, with a token for its registry; `None` without a key for it. A variable cannot hold the token:
 /// its name would have characters that some shells drop.
 #[must_use]
-pub fn npm(given: &str, gateway: &Gateway) -> Option<String> {
+pub fn npm(given: &str, proxy: &Proxy) -> Option<String> {
     const REGISTRY: &str = "registry.npmjs.org";
-    let bound = gateway.bound().iter();
+    let bound = proxy.bound().iter();
     let mut bound = bound.filter(|bound| bound.service.sites.iter().any(|site| site.host == REGISTRY));
     let placeholder = &bound.next()?.placeholder;
     Some(format!("{given}\n//{REGISTRY}/:_authToken={placeholder}\n"))
@@ -90,13 +90,9 @@ pub fn npm(given: &str, gateway: &Gateway) -> Option<String> {
 
 /// All variables for the program. `given` reads the environment that it would have without them.
 #[must_use]
-pub fn variables(
-    gateway: &Gateway,
-    files: &Files,
-    given: impl Fn(&str) -> Option<OsString>,
-) -> Vec<(String, OsString)> {
+pub fn variables(proxy: &Proxy, files: &Files, given: impl Fn(&str) -> Option<OsString>) -> Vec<(String, OsString)> {
     let text = |name: &str| given(name).and_then(|value| value.into_string().ok());
-    let url = gateway.url();
+    let url = proxy.url();
     let mut all: Vec<(String, OsString)> = Vec::new();
     let mut set = |name: &str, value: OsString| all.push((name.to_owned(), value));
     let first = PROXY_FIRST.iter().filter(|_| files.other_proxy);
@@ -106,7 +102,7 @@ pub fn variables(
     let direct = text("NO_PROXY").or_else(|| text("no_proxy")).unwrap_or_default();
     let direct = no_proxy(
         &direct,
-        gateway
+        proxy
             .bound()
             .iter()
             .flat_map(|bound| &bound.service.sites)
@@ -123,7 +119,7 @@ pub fn variables(
         set("npm_config_userconfig", npm.clone().into());
     }
     set("NODE_USE_ENV_PROXY", "1".into());
-    let sites = gateway.bound().iter().flat_map(|bound| &bound.service.sites);
+    let sites = proxy.bound().iter().flat_map(|bound| &bound.service.sites);
     let led = sites.flat_map(|site| {
         let names = match Host::THIS_MACHINE.contains(&&*site.host) {
             true => Host::THIS_MACHINE.to_vec(),
@@ -131,7 +127,7 @@ pub fn variables(
         };
         names.into_iter().map(|host| format!(" {host}:{}", site.port))
     });
-    set(MARK, format!("{}{}", gateway.address(), led.collect::<String>()).into());
+    set(MARK, format!("{}{}", proxy.address(), led.collect::<String>()).into());
     let python = [files.python.clone().into_os_string()].into_iter();
     let python = python.chain(given("PYTHONPATH").filter(|path| !path.is_empty()));
     set("PYTHONPATH", python.collect::<Vec<_>>().join(":".as_ref()));
@@ -141,23 +137,23 @@ pub fn variables(
     set("NODE_OPTIONS", node.collect::<Vec<_>>().join(" ").into());
     set(
         "JAVA_TOOL_OPTIONS",
-        java(gateway, &files.java, text("JAVA_TOOL_OPTIONS")).into(),
+        java(proxy, &files.java, text("JAVA_TOOL_OPTIONS")).into(),
     );
-    for (name, value) in git(gateway, files.other_proxy, text("GIT_CONFIG_COUNT")) {
+    for (name, value) in git(proxy, files.other_proxy, text("GIT_CONFIG_COUNT")) {
         set(&name, value.into());
     }
-    for bound in gateway.bound() {
+    for bound in proxy.bound() {
         for name in &bound.service.key_variables {
             set(name, bound.placeholder.clone().into());
         }
-        if let Some((name, value)) = base_url(gateway, bound, text) {
+        if let Some((name, value)) = base_url(proxy, bound, text) {
             set(&name, value.into());
         }
         if bound.service.main().is_some() {
             let name = bound.service.name.to_ascii_uppercase().replace('-', "_");
             set(
                 &format!("SYMBOLON_URL_{name}"),
-                gateway.base_url(&bound.service.name).into(),
+                proxy.base_url(&bound.service.name).into(),
             );
         }
     }
@@ -185,7 +181,7 @@ fn no_proxy<'a>(given: &str, bound: impl Iterator<Item = &'a str> + Clone) -> St
 }
 
 /// The base URL of an API with another host than usual, unless the user has set one for a third host.
-fn base_url(gateway: &Gateway, bound: &Bound, given: impl Fn(&str) -> Option<String>) -> Option<(String, String)> {
+fn base_url(proxy: &Proxy, bound: &Bound, given: impl Fn(&str) -> Option<String>) -> Option<(String, String)> {
     let (name, usual) = bound.service.url_variable.clone()?;
     let path = match given(&name).filter(|url| !url.is_empty()) {
         None => usual,
@@ -196,12 +192,12 @@ fn base_url(gateway: &Gateway, bound: &Bound, given: impl Fn(&str) -> Option<Str
             url.path().trim_end_matches('/').to_owned()
         }
     };
-    Some((name, gateway.base_url(&bound.service.name) + &path))
+    Some((name, proxy.base_url(&bound.service.name) + &path))
 }
 
 /// Options for Java, which ignores the usual variables and cannot log in to a proxy.
-fn java(gateway: &Gateway, store: &Path, given: Option<String>) -> String {
-    let (host, port) = (gateway.address().ip(), gateway.address().port());
+fn java(proxy: &Proxy, store: &Path, given: Option<String>) -> String {
+    let (host, port) = (proxy.address().ip(), proxy.address().port());
     let own = format!(
         "-Dhttps.proxyHost={host} -Dhttps.proxyPort={port} -Dhttp.proxyHost={host} -Dhttp.proxyPort={port} \
          -Djavax.net.ssl.trustStore={}",
@@ -212,12 +208,12 @@ fn java(gateway: &Gateway, store: &Path, given: Option<String>) -> String {
 
 /// Overrides the user's configuration of git. Git then reaches these hosts over HTTPS, where the proxy sets the key, also if
 /// a remote uses SSH.
-fn git(gateway: &Gateway, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
+fn git(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
     let mut settings = Vec::new();
     if other_proxy {
-        settings.push(("http.proxy".to_owned(), gateway.url()));
+        settings.push(("http.proxy".to_owned(), proxy.url()));
     }
-    for bound in gateway.bound() {
+    for bound in proxy.bound() {
         let of_github = bound.service.sites.iter().find(|site| site.host == "github.com");
         let (host, login) = match (&bound.service.git_user, of_github) {
             (Some(user), _) => match bound.service.main() {

@@ -28,14 +28,14 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::apis::Apis;
-use symbolon_gateway::bound::Bound;
-use symbolon_gateway::journal::Nowhere;
-use symbolon_gateway::proxy::Gateway;
-use symbolon_gateway::roots::Roots;
-use symbolon_gateway::rules::Rules;
-use symbolon_gateway::trial::Trial;
-use symbolon_gateway::upstream::Upstream;
+use symbolon_proxy::apis::Apis;
+use symbolon_proxy::bound::Bound;
+use symbolon_proxy::journal::Nowhere;
+use symbolon_proxy::proxy::Proxy;
+use symbolon_proxy::roots::Roots;
+use symbolon_proxy::rules::Rules;
+use symbolon_proxy::trial::Trial;
+use symbolon_proxy::upstream::Upstream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -83,11 +83,11 @@ async fn proxy(api: SocketAddr, root: &str) {
         placed: vec![(HOST.parse().unwrap(), api)],
         ..Upstream::of_this_machine(Roots::only(&root).store())
     };
-    let gateway = Gateway::start(vec![Arc::new(bound)], upstream, Arc::new(Nowhere))
+    let proxy = Proxy::start(vec![Arc::new(bound)], upstream, Arc::new(Nowhere))
         .await
         .unwrap();
-    let (url, base) = (gateway.url(), gateway.base_url("openai"));
-    println!("{url} {base} {}", STANDARD.encode(gateway.authority().pem()));
+    let (url, base) = (proxy.url(), proxy.base_url("openai"));
+    println!("{url} {base} {}", STANDARD.encode(proxy.authority().pem()));
     until_the_end().await;
 }
 

@@ -69,7 +69,7 @@ pub(crate) struct Shared {
 }
 
 /// Listens on loopback until it is dropped.
-pub struct Gateway {
+pub struct Proxy {
     shared: Arc<Shared>,
     token: String,
     accepting: Mutex<Vec<JoinHandle<()>>>,
@@ -85,7 +85,7 @@ pub struct OwnNetwork {
     pub any: Vec<TcpListener>,
 }
 
-impl Gateway {
+impl Proxy {
     /// Starts to listen, on the current runtime.
     ///
     /// # Errors
@@ -183,7 +183,7 @@ impl Gateway {
     }
 }
 
-impl Drop for Gateway {
+impl Drop for Proxy {
     fn drop(&mut self) {
         let accepting = self.accepting.lock().unwrap_or_else(PoisonError::into_inner);
         accepting.iter().for_each(JoinHandle::abort);
