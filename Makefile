@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
+.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup:
@@ -27,6 +27,10 @@ demo-logins: build
 # A password that changes while a program uses it, and the process that changes it is killed.
 demo-rotation: build
 	PATH=$(CURDIR)/target/debug:$$PATH clients/rotation/demo
+
+# Database accounts that end with their programs, from two gateways of which one is killed.
+demo-leases: build
+	PATH=$(CURDIR)/target/debug:$$PATH clients/leases/demo
 
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
@@ -70,8 +74,8 @@ soak: sabotaged
 	SYMBOLON_OPERATIONS=100000 SYMBOLON_KILLS=100 SYMBOLON_SEEDS=2000 SYMBOLON_STRANGERS=10000 \
 		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 $(TEST)
 
-# Rotations on versions of servers that this release of Debian does not have.
-test-servers: setup
+# Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
+test-servers: build
 	clients/rotation/versions
 
 # A Debian package, named at the end.

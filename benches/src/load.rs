@@ -65,6 +65,7 @@ pub(crate) enum Doer {
     Symbolon { client: Client, kind: Kind, paths: Paths },
     Etcd { connection: Connection, paths: Paths },
     Newcomer(Newcomer),
+    Lease(Client),
 }
 
 impl Doer {
@@ -85,6 +86,7 @@ impl Doer {
                 connection.call::<PutResponse>("/etcdserverpb.KV/Put", &put).await?;
             }
             Self::Newcomer(newcomer) => newcomer.once().await?,
+            Self::Lease(client) => crate::leases::begin(client).await?.end().await?,
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 mod etcd;
 mod grpc;
 mod instructions;
+mod leases;
 mod load;
 mod logins;
 mod measure;
@@ -46,7 +47,7 @@ struct Cli {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "etcd,clients,open,scale,dealers,logins,failover,buffered"
+        default_value = "etcd,clients,open,scale,dealers,logins,leases,failover,buffered"
     )]
     rows: Vec<Rows>,
     /// Connected clients, each with one operation in flight
@@ -73,6 +74,9 @@ struct Cli {
     /// Authors, each of one secret that is read
     #[arg(long, default_value_t = 1000)]
     dealers: usize,
+    /// Live accounts beside which leases are measured
+    #[arg(long, default_value_t = 10_000)]
+    accounts: usize,
 }
 
 /// Rows beside those of the base.
@@ -90,6 +94,8 @@ enum Rows {
     Dealers,
     /// New connections, and logins with a platform's token on them
     Logins,
+    /// Accounts for one run, on PostgreSQL
+    Leases,
     /// Reads at a fixed rate from many connected agents
     Open,
     /// The leader killed again and again
@@ -159,6 +165,9 @@ async fn run(cli: &Cli) -> Result<(), BenchError> {
     }
     if chosen(Rows::Logins) {
         bench.logins().await?;
+    }
+    if chosen(Rows::Leases) {
+        bench.leases().await?;
     }
     if chosen(Rows::Scale) {
         bench.scale().await?;

@@ -33,7 +33,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Programs that use them", &["run", "mcp", "runs"]),
-    ("Passwords that change themselves", &["database", "rotation"]),
+    (
+        "Accounts for one run, and passwords that change themselves",
+        &["database", "gateway", "lease", "rotation"],
+    ),
     (
         "Who may do what",
         &["access", "policy", "agent", "join", "allow", "issuer", "identity"],
@@ -116,11 +119,16 @@ pub(crate) enum Verb {
     /// Accept tokens of GitHub, GitLab, Kubernetes and other platforms
     #[command(subcommand)]
     Issuer(verbs::issuer::Issuer),
-    /// Let a repository's jobs, or a pod, read secrets without a key
+    /// Let an agent, a repository's jobs or a pod read secrets
     Allow(Box<verbs::allow::Allow>),
-    /// Let passwords rotate on a database
+    /// Add a database for leases and rotations
     #[command(subcommand)]
     Database(verbs::rotation::databases::Databases),
+    /// Serve leases and rotations, on a machine near the databases
+    Gateway(verbs::gateway::Gateway),
+    /// Give programs database accounts that end with them
+    #[command(subcommand)]
+    Lease(verbs::lease::Leases),
     /// Change passwords regularly, or now, without an outage
     #[command(subcommand)]
     Rotation(verbs::rotation::Rotations),

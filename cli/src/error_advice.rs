@@ -65,6 +65,9 @@ pub(crate) fn advice(code: Code) -> &'static str {
         Code::TooFarBehind => {
             "Changes are remembered for as long as a node runs, the last 16 MiB of them. Note the position that the message names, read again what you watch (`symbolon list`, `symbolon history`), then `symbolon watch PATH --after POSITION`."
         }
+        Code::LeaseOver => {
+            "An operator has revoked it, or no gateway could renew it within its term. Start the program again; `symbolon run --restart` does so by itself."
+        }
         Code::TooManyCommands => {
             "Wait: a command stops counting when it expires, mostly two minutes after it was made. Spread heavy writing over several principals."
         }
@@ -100,6 +103,9 @@ pub(crate) fn advice(code: Code) -> &'static str {
         }
         Code::Unreachable => {
             "Start the nodes (`symbolon dev` for a cluster on this machine), or check the address and the network (QUIC is UDP): `symbolon doctor`."
+        }
+        Code::NoGateway => {
+            "`symbolon lease roles` shows where the gateways are. Check the way there (TCP), and on their machines: `systemctl status symbolon-gateway`."
         }
         Code::NotTheNode => {
             "Someone answers in a node's place, the address is of another cluster, or the node's disk was put back and shows an earlier boot. Do not go on; ask your operators, and compare the genesis hash with theirs."

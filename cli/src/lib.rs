@@ -25,6 +25,7 @@ mod progress;
 mod runs;
 mod session;
 mod settings;
+mod systemd;
 mod text;
 mod times;
 mod values;

@@ -274,6 +274,11 @@ pub(crate) fn say(text: &str) {
     let _ = write!(stderr, "{text}{end}");
 }
 
+/// Prints what the user may do next.
+pub(crate) fn say_next(steps: &[String]) {
+    steps.iter().for_each(|step| say(&format!("  next     {step}")));
+}
+
 /// A number with a comma after each three digits.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();

@@ -195,6 +195,20 @@ async fn each_page_about_logins_works_as_printed() {
         "{}",
         text(&refused.stderr)
     );
+    let cache = crate::live::Redis::start().await;
+    world.ends(
+        0,
+        &format!(
+            "echo admin | symbolon database add main {} - --gateway gw-1 --field invitation | symbolon join --out gw-1
+         symbolon lease add main/orders --like shop
+         GITHUB_API_URL={} symbolon allow github:acme/shop --read leases/main/orders --expires 1d",
+            crate::leases::url(&cache),
+            platform.url
+        ),
+    );
+    let _gateway = world.gateway("gw-1").await;
+    let leased = job("symbolon run --lease DATABASE_URL=main/orders -- ./deploy.sh");
+    assert!(deployed(&world, &leased).starts_with("redis://symbolon_"));
     if can_trace() {
         allow_at_each_step(&world, &platform);
     }

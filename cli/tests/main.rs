@@ -14,14 +14,21 @@ mod commands;
 mod every_step;
 mod followed_messages;
 mod imports;
+mod lease_crashes;
+mod leases;
+#[path = "../../rotation/tests/live/mod.rs"]
+#[allow(dead_code, reason = "the tests of `rotation/` use the rest")]
+mod live;
 mod logins;
 mod lost_node;
 mod mcp;
 mod moved_nodes;
 mod on_a_cluster;
 mod pages;
-#[path = "../../rotation/tests/server.rs"]
-mod postgres;
 mod replaced_node;
 mod rotation;
+#[path = "../../rotation/tests/server.rs"]
+mod server;
 mod stopped_while_waiting;
+
+use live::on_each_server;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use symbolon_devcluster::Spec;
 
 use crate::on_a_cluster::{World, text};
-use crate::postgres::Server;
+use crate::server::Server;
 
 const PATH: &str = "prod/shop/db";
 
@@ -31,8 +31,8 @@ async fn a_password_changes_itself_as_the_page_says() {
         .unwrap();
     let here = format!("postgres://admin@127.0.0.1:{port}/shop @admin");
     let commands = commands.replace("postgres://admin@db.acme.example/shop", &here);
-    // The timer would belong to this machine.
-    let commands = commands.replace("symbolon rotation install", "symbolon rotation list");
+    // Here the operator does the gateway's work.
+    let commands = commands.replace("sudo symbolon gateway install", "symbolon rotation list");
     let shell = |script: &str| {
         let script = format!("set -eu\n{script}");
         world.program(&operator, "bash", &["-c", &script]).output().unwrap()

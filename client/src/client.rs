@@ -164,6 +164,13 @@ impl Client {
         self.inner().clock.now_ms()
     }
 
+    /// Asks the nodes for the cluster's time, without waiting for silent ones, and returns [`Client::now_ms`].
+    pub async fn ask_the_time(&self) -> u64 {
+        let inner = self.inner();
+        inner.ask_the_time().await;
+        inner.clock.now_ms()
+    }
+
     /// As whom the nodes let this job in, if it came with its platform's token.
     #[must_use]
     pub fn login(&self) -> Option<v1::LoginReply> {

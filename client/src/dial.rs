@@ -248,6 +248,22 @@ pub(crate) fn handshake_error(host: &str, error: &ConnectionError) -> DialError 
     }
 }
 
+impl Identity {
+    /// A self-signed certificate with this identity's key, for TLS.
+    ///
+    /// # Errors
+    /// [`Code::Internal`] if the library fails.
+    pub fn certificate(&self) -> Result<symbolon_wire::tls::Identity, crate::Error> {
+        let (now_s, span) = (now_s(), CERTIFICATE_SPAN.as_secs());
+        self_signed(
+            self.pkcs8()?.expose(),
+            now_s.saturating_sub(span),
+            now_s.saturating_add(span),
+        )
+        .map_err(|error| crate::Error::new(Code::Internal, error.to_string()))
+    }
+}
+
 /// Seconds since 1970.
 fn now_s() -> u64 {
     SystemTime::now()
@@ -274,10 +290,7 @@ fn quic_config(
     protocol: &[u8],
 ) -> Result<quinn::ClientConfig, DialError> {
     let refused = |why: String| DialError::Configuration { why };
-    let span = CERTIFICATE_SPAN.as_secs();
-    let key = identity.pkcs8().map_err(|error| refused(error.to_string()))?;
-    let shown = self_signed(key.expose(), now_s().saturating_sub(span), now_s().saturating_add(span))
-        .map_err(|error| refused(error.to_string()))?;
+    let shown = identity.certificate().map_err(|error| refused(error.message.clone()))?;
     let tls = client_config(shown, protocol, expected, Arc::new(AwsLc)).map_err(|error| refused(error.to_string()))?;
     let quic = QuicClientConfig::try_from(tls).map_err(|error| refused(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(quic));

@@ -53,8 +53,10 @@ mod slow_answers;
 mod submit;
 mod successor;
 pub mod tokens;
+mod tree;
 mod unseal;
 mod verdict;
+pub mod voucher;
 mod watch;
 mod write;
 

@@ -29,4 +29,5 @@ mod room;
 mod stopped_leader;
 mod token;
 mod upgrade;
+mod vouchers;
 mod watching;

@@ -112,6 +112,10 @@ impl Answering<'_> {
             self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
         }
         reply.leaf = leaf;
+        // A voucher needs only the entry. An early anchor for each would fill the replicated log.
+        if request.anchored == 0 {
+            return Ok(response::Result::Proof(reply));
+        }
         let cosigned = log.cosigned().map_err(|refused| failed(refused.to_string()))?;
         let cosigned = cosigned.filter(|saved| saved.size > request.index);
         let anchored = (request.index + 1..=reply.size).contains(&request.anchored);

@@ -1,10 +1,10 @@
 //! How many connections there may be, and from whom. One connection's memory is bounded by its windows (`server`) and
 //! its part of the budgets (`intake`); with the numbers here, so is that of all connections together.
 
-use crate::places::{Admitted, Crowd, Who};
 use quinn::Connection;
 use std::net::IpAddr;
 use symbolon_crypto::Hash;
+use symbolon_web::places::{Admitted, Crowd, Who};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 
@@ -51,7 +51,7 @@ impl Guests {
 
     /// Whether another connection may begin while `open` are open.
     pub(crate) fn has_room(&self, open: usize) -> bool {
-        open < self.clients.len() + self.peers.len() + UNKNOWN_MAX
+        open < self.clients.taken() + self.peers.taken() + UNKNOWN_MAX
     }
 
     /// A place for a handshake, and a receiver that completes when another handshake needs the place.
@@ -107,6 +107,6 @@ mod tests {
             let oldest = id.checked_sub(PER_NODE_MAX).filter(|oldest| *oldest > 0);
             assert_eq!(displaced, oldest, "the oldest of that node goes, and nobody else");
         }
-        assert_eq!(peers.len(), PER_NODE_MAX + 1);
+        assert_eq!(peers.taken(), PER_NODE_MAX + 1);
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::clocks;
 use crate::metrics::metrics;
-use crate::places::{Admitted, Crowd, Who};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -16,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_custody::gate::clock_apart;
 use symbolon_member::{Member, Standing, Tasks, status};
+use symbolon_web::places::{Admitted, Crowd, Who};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 

@@ -17,7 +17,6 @@ mod metrics;
 mod newcomer;
 mod peers;
 mod pin;
-mod places;
 mod platforms;
 mod rosters;
 mod run;

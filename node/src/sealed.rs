@@ -2,7 +2,6 @@
 
 use crate::config::Config;
 use crate::http;
-use crate::places::{Admitted, Crowd, Who};
 use crate::run::{self, RunError};
 use crate::server;
 use crate::stop::Stop;
@@ -15,6 +14,7 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::sign::SigningKey;
+use symbolon_web::places::{Admitted, Crowd, Who};
 use symbolon_wire::frame::{ALPN_UNSEAL, CLOSED_SEALED};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;

@@ -2,7 +2,6 @@
 
 use crate::connection_limits::Guests;
 use crate::peers::Peers;
-use crate::places::Admitted;
 use crate::streams::{self, Arrived};
 use crate::unseal::{self, Unsealing};
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use symbolon_member::message_memory::{Budgets, NotArrived};
 use symbolon_member::peer_requests::{self, NotIntroduced};
 use symbolon_member::requests::{self, Client, failed, is_registered};
 use symbolon_member::{Member, count, error};
+use symbolon_web::places::Admitted;
 use symbolon_wire::Code;
 use symbolon_wire::frame::{ALPN_PEER, ALPN_UNSEAL, decode};
 use symbolon_wire::limits::{PEER_FRAME_BYTES_MAX, REQUEST_BYTES_MAX, STRANGER_REQUEST_BYTES_MAX};

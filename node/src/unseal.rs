@@ -12,7 +12,6 @@ mod record;
 
 use crate::config::{Config, Unseal};
 use crate::key_file::{Drawn, KeyFile, Quorum};
-use crate::places::Admitted;
 use crate::server;
 use crate::token::{Token, TokenError, random_secret, rng};
 use bytes::Bytes;
@@ -31,6 +30,7 @@ use symbolon_crypto::unseal::{NodePoint, Part, combine};
 use symbolon_crypto::{Hash, own};
 use symbolon_member::{Deeds, UnsealKeys, error, lock};
 use symbolon_store::free_bytes;
+use symbolon_web::places::Admitted;
 use symbolon_wire::frame::{CLOSED_NO_OPERATOR, NO_ROOM};
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::operators::Operators;

@@ -95,13 +95,29 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     // The proxy between a program and its APIs; knows nothing of clusters.
     ("symbolon-proxy", &["symbolon-web", "symbolon-crypto"]),
     // Changes passwords where they count; whoever asks brings the records.
-    ("symbolon-rotation", &["symbolon-web", "symbolon-crypto"]),
+    (
+        "symbolon-rotation",
+        &["symbolon-web", "symbolon-crypto", "symbolon-sabotage"],
+    ),
+    // The daemon near databases, and its clients. For the cluster it is a client like any other.
+    (
+        "symbolon-gateway",
+        &[
+            "symbolon-client",
+            "symbolon-rotation",
+            "symbolon-web",
+            "symbolon-wire",
+            "symbolon-crypto",
+            "symbolon-sabotage",
+        ],
+    ),
     // `symbolon dev` and `symbolon demo` start local clusters.
     (
         "symbolon-cli",
         &[
             "symbolon-client",
             "symbolon-proxy",
+            "symbolon-gateway",
             "symbolon-web",
             "symbolon-logins",
             "symbolon-rotation",
@@ -151,6 +167,7 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     (
         "symbolon-benches",
         &[
+            "symbolon-gateway",
             "symbolon-devcluster",
             "symbolon-client",
             "symbolon-logins",

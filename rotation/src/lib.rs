@@ -1,11 +1,13 @@
 //! Changes the password of a program's login without an outage. Two accounts take turns: the one that rests gets a new
-//! password, proves it by logging in, and is published; the other works until the next turn.
+//! password, proves it by logging in, and is published; the other works until the next turn. [`lease`] makes accounts for one
+//! run on the same servers.
 //!
 //! This crate knows no cluster. Whoever asks brings [`Records`], in which it keeps everything: it can die at any moment,
 //! and another process goes on.
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod lease;
 pub mod login;
 mod managed;
 mod mysql;
@@ -49,6 +51,8 @@ pub(crate) enum Fault {
     Rights,
     /// It is about something that somebody has dropped.
     Gone,
+    /// A lease is over, or somebody else's.
+    Over,
     Other,
 }
 
@@ -90,6 +94,12 @@ impl Trouble {
     #[must_use]
     pub fn is_of_absence(&self) -> bool {
         self.fault == Fault::Away
+    }
+
+    /// Whether a lease is over, or somebody else's: no other try can succeed.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.fault == Fault::Over
     }
 
     pub(crate) fn away(address: &address::Address, why: impl Into<String>, next: &str) -> Self {

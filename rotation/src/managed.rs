@@ -96,7 +96,7 @@ fn unseen(trouble: &Trouble) -> Trouble {
     .because("programs may use the account on this replica")
 }
 
-async fn manager(name: &str, database: &Database, address: &Address) -> Result<Box<dyn Server>, Trouble> {
+pub(crate) async fn manager(name: &str, database: &Database, address: &Address) -> Result<Box<dyn Server>, Trouble> {
     let mut opened = log_in(address, &database.user, &database.password).await;
     if let (Err(trouble), Some(next)) = (&opened, &database.next)
         && trouble.is_of_login()

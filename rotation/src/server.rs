@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::address::{Address, Kind};
+use crate::lease::Leases;
 use crate::mysql::Mysql;
 use crate::password::Password;
 use crate::postgres::Postgres;
@@ -21,7 +22,7 @@ pub(crate) const PROGRAMS_MAX: usize = 20;
 
 /// A session that changes accounts. All errors say what is wrong there, and what to do.
 #[async_trait]
-pub trait Server: Setup + Send {
+pub trait Server: Setup + Leases + Send {
     /// Keeps all others from changing this account and its twin until this session ends. What is changed is changed through
     /// this session: if this process hangs, the server ends it after a minute, and a late change cannot arrive.
     async fn lock(&mut self, owner: &str) -> Result<(), Trouble>;
@@ -79,7 +80,7 @@ pub trait Setup {
 /// Says whether the host, the encryption, the database or the login is wrong.
 pub async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Box<dyn Server>, Trouble> {
     Ok(match address.kind {
-        Kind::Postgres => Box::new(Postgres::log_in(address, user, password).await?),
+        Kind::Postgres => Box::new(Postgres::for_work(address, user, password).await?),
         Kind::Mysql => Box::new(Mysql::log_in(address, user, password).await?),
         Kind::Redis => Box::new(Redis::log_in(address, user, password).await?),
     })
@@ -90,9 +91,14 @@ pub async fn log_in(address: &Address, user: &str, password: &Password) -> Resul
 /// # Errors
 /// As [`log_in`]; but the server need not have room for another session, nor let this account use the database of `address`.
 pub(crate) async fn prove(address: &Address, user: &str, password: &Password) -> Result<(), Trouble> {
-    match log_in(address, user, password).await {
+    let opened = match address.kind {
+        // It may be a pooler, whose other clients would get our settings.
+        Kind::Postgres => Postgres::log_in(address, user, password).await.map(drop),
+        _ => log_in(address, user, password).await.map(drop),
+    };
+    match opened {
         Err(trouble) if trouble.fault == Fault::Session => Ok(()),
-        done => done.map(drop),
+        done => done,
     }
 }
 

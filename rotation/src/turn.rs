@@ -194,18 +194,18 @@ async fn only_one<R: Records>(records: &R, path: &str, value: &str, on: &Databas
     Ok(())
 }
 
-/// Lets this program change the secret at `path` from now on, or changes how often.
+/// Lets this program change the secret at `path` from now on, or changes how often. Without `programs`, it runs on another machine.
 ///
 /// # Errors
 /// There is no such program or no such secret.
 pub async fn add_program<R: Records>(
     records: &R,
     path: &str,
-    (name, prints_value, programs): (&str, bool, &Programs),
+    (name, prints_value, programs): (&str, bool, Option<&Programs>),
     every_s: u64,
     now_ms: u64,
 ) -> Result<Rotation, Failed<R::Error>> {
-    programs.find(name)?;
+    programs.map(|here| here.find(name)).transpose()?;
     let kept = secret(records, path).await?;
     if !prints_value && is_composed(text(&kept)?) {
         let told =

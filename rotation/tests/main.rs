@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod leases;
 mod live;
 mod memory;
 mod mysql;
@@ -16,3 +17,5 @@ mod redis;
 mod server;
 mod steps;
 mod turns;
+
+use live::on_each_server;

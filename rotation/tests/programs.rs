@@ -42,7 +42,7 @@ impl World {
         };
         let records = Memory::default();
         records.put("mail", "first");
-        add_program(&records, "mail", ("mail", script == MAKES, &programs), 86_400, 0)
+        add_program(&records, "mail", ("mail", script == MAKES, Some(&programs)), 86_400, 0)
             .await
             .unwrap();
         Self {
@@ -156,7 +156,7 @@ read -r new; printf %s "$new" >"$0.now"; [ -e "$0.lost" ] || { touch "$0.lost"; 
 async fn one_password_does_not_replace_a_whole_login() {
     let world = World::new(TAKES).await;
     world.records.put("login", r#"{"username":"shop","password":"s3cret"}"#);
-    let program = ("mail", false, &*world.programs);
+    let program = ("mail", false, Some(&*world.programs));
     let refused = add_program(&*world.records, "login", program, 86_400, 0).await;
     assert!(matches!(refused, Err(Failed::Trouble(trouble)) if trouble.next.contains("--prints-value")));
 }

@@ -63,6 +63,28 @@ macro_rules! bugs {
 }
 
 bugs! {
+    // leases
+    "A voucher of fewer than t nodes is accepted."
+    VoucherOfFewNodes "voucher-of-few-nodes" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
+        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "The entries of a voucher are not compared with its receipts."
+    VoucherChanged "voucher-changed" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
+        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "A voucher for another role is accepted."
+    VoucherForAnyPath "voucher-for-any-path" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
+        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "A voucher for another lease is accepted."
+    VoucherForAnyPurpose "voucher-for-any-purpose" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
+        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "A voucher whose entries name several readers is accepted."
+    VoucherOfSeveralReaders "voucher-of-several-readers" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
+        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "A voucher never becomes too old."
+    VoucherOfAnyAge "voucher-of-any-age" at "gateway/src/answers.rs" breaks "a lease needs the nodes' consent"
+        Fails "gateway/src/answers.rs" "answers::tests::a_voucher_counts_for_a_minute";
+    "Any reader of a role may renew or end the lease of another."
+    AnyHolderOfALease "any-holder-of-a-lease" at "rotation/src/lease/account.rs" breaks "a lease needs the nodes' consent"
+        Fails "rotation/tests/leases.rs" "leases::only_its_holder_has_a_lease";
     // crypto
     "The hash of an audit leaf is made as that of an inner node."
     LeafAsNode "leaf-as-node" at "crypto/src/merkle/mod.rs" breaks "claim 12"

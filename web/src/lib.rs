@@ -1,9 +1,10 @@
 //! Fetches a small document over HTTPS: the keys of a platform, or a token from it. It connects only to addresses that its
 //! caller means: a name that leads to this machine or into a private network is refused unless that is allowed, and one
-//! that leads to a cloud's metadata service always.
+//! that leads to a cloud's metadata service always. For servers, [`places`] bounds their connections.
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod places;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

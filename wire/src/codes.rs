@@ -91,6 +91,8 @@ codes! {
     CasRequired = 419, Usage, "the secret takes only writes that state the version they follow";
     /// A watch continues from a position for which the nodes no longer remember changes.
     TooFarBehind = 420, Conflict, "the position lies further back than the nodes remember changes";
+    /// The account of a lease is shut out or gone.
+    LeaseOver = 421, Failure, "the lease is over, or somebody else's";
     /// This principal has too many live commands.
     TooManyCommands = 429, Failure, "too many live commands of this principal";
     /// A failure inside the node; its log says more.
@@ -119,6 +121,8 @@ codes! {
     OutcomeUnknown = 520, OutcomeUnknown, "the outcome is unknown; the same bytes may be sent again";
     /// Cannot connect to any node.
     Unreachable = 521, Unavailable, "no node can be reached";
+    /// No gateway of the database answers.
+    NoGateway = 522, Unavailable, "no gateway can be reached";
     /// A node's certificate, boot statement or roster does not verify.
     NotTheNode = 600, VerificationFailed, "a node could not prove who it is";
     /// A node returned a wrong fragment, body or signature.

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use symbolon_client::Client;
 use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Principal, PrincipalKind, Resource, Rule};
 use symbolon_wire::Code;
+use symbolon_wire::ids::PrincipalKind as Wire;
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
@@ -76,17 +78,13 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         settings.output.list(&records, &nothing)?;
         return Ok(crate::DONE);
     };
-    let mut records = Vec::new();
-    for principal in &principals {
-        let resource = Resource::Secret { tenant: TENANT, path };
-        let rules = rules(&set, principal, access.action, Some(resource))?;
-        records.extend(verdict(&rules).map(|verdict| allowed(&principal.name, refused(principal, now_ms), verdict)));
-    }
-    for group in jobs(&set) {
-        let resource = Resource::Secret { tenant: TENANT, path };
-        let rules = rules_of_job(&set, &group, access.action, resource)?;
-        records.extend(verdict(&rules).map(|verdict| allowed(&group, None, verdict)));
-    }
+    let records = each_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
+        allowed(
+            name,
+            principal.and_then(|principal| refused(principal, now_ms)),
+            verdict,
+        )
+    })?;
     if while_waiting("looking there", client.list(path, "", 1))
         .await
         .is_ok_and(|page| !page.entries.is_empty())
@@ -100,13 +98,48 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     Ok(crate::DONE)
 }
 
+/// The principals, and the groups of jobs, that may do this with a secret.
+fn each_allowed<T>(
+    set: &PolicySet,
+    principals: &[v1::Principal],
+    (action, path): (Action, &str),
+    shown: impl Fn(&str, Option<&v1::Principal>, Verdict<'_>) -> T,
+) -> Result<Vec<T>, Error> {
+    let resource = Resource::Secret { tenant: TENANT, path };
+    let mut all = Vec::new();
+    for principal in principals {
+        let rules = rules(set, principal, action, Some(resource))?;
+        all.extend(verdict(&rules).map(|verdict| shown(&principal.name, Some(principal), verdict)));
+    }
+    for group in jobs(set) {
+        let rules = rules_of_job(set, &group, action, resource)?;
+        all.extend(verdict(&rules).map(|verdict| shown(&group, None, verdict)));
+    }
+    Ok(all)
+}
+
+/// All who may read a secret: their kind, unless they are jobs, and their name with the places of the policies.
+pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<Wire>, String)>, Error> {
+    let set = in_force(&while_waiting("asking for the policies", client.policies()).await?)?;
+    let principals = while_waiting("asking for principals", client.principals())
+        .await?
+        .principals;
+    each_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {
+        let places = verdict
+            .permits
+            .iter()
+            .map(|policy| format!("{}:{}", policy.file, policy.line));
+        let kind = principal.and_then(|principal| Wire::from_number(principal.kind));
+        (kind, format!("{name} ({})", Vec::from_iter(places).join(", ")))
+    })
+}
+
 fn rules(
     set: &PolicySet,
     principal: &v1::Principal,
     action: Action,
     resource: Option<Resource<'_>>,
 ) -> Result<Vec<Rule>, Error> {
-    use symbolon_wire::ids::PrincipalKind as Wire;
     let bad = |what: String| Error::new(Code::Internal, what);
     let kind = match Wire::from_number(principal.kind) {
         Some(Wire::Agent) => PrincipalKind::Agent,

@@ -1,27 +1,27 @@
-//! `allow`: writes a policy for the jobs of a platform into the team's folder, and puts it in force.
+//! `allow`: writes a policy for an agent, or for the jobs of a platform, into the team's folder, and puts it in force.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
+use symbolon_gateway::roles::{LEASES, RoleName};
 use symbolon_logins::job::group;
-use symbolon_policy::Source;
 use symbolon_wire::Code;
-use symbolon_wire::v1::{self, command_body::Payload};
+use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::v1;
 
+use super::agent::find;
 use super::forks;
 use super::issuer;
-use super::policy::{compile, differences};
-use crate::failure::{Error, file, usage};
+use super::made_policies::Made;
+use crate::failure::{Error, usage};
 use crate::output::{Record, say};
 use crate::platforms::{COMMON_PLACES, Platform, Whom, whom};
 use crate::progress::while_waiting;
 use crate::session::{connect, secret_path};
-use crate::settings::{Readers, Settings, new_file, replace_file};
+use crate::settings::Settings;
 use crate::text::shell_words;
 use crate::times::{Expiry, parse_expiry, show_ms, time};
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
@@ -31,13 +31,14 @@ const MADE_BY: &str = "// Made by: symbolon allow ";
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  symbolon allow github:acme/shop --branch main --read prod/shop --expires 90d\n  \
+    after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
+                  symbolon allow github:acme/shop --branch main --read prod/shop --expires 90d\n  \
                   symbolon allow prod-k8s:shop/web --read prod/shop --expires 2027-06-30\n\n\
                   The policy is a file in --policies, for your repository. Run the command again to renew it."
 )]
 pub(crate) struct Allow {
-    /// Platform and job: github:acme/shop, gitlab:acme/shop, prod-k8s:NAMESPACE/ACCOUNT
-    #[arg(value_name = "PLATFORM:WHO")]
+    /// Agent; or platform and job: github:acme/shop, gitlab:acme/shop, prod-k8s:NAMESPACE/ACCOUNT
+    #[arg(value_name = "WHO")]
     whom: String,
     /// Secret or folder that it may read (repeatable)
     #[arg(long, required = true, value_name = "PATH")]
@@ -70,89 +71,93 @@ pub(crate) struct Allow {
     saving: Saving,
 }
 
+/// Whom a policy is for.
+struct Subject {
+    /// For people: an agent's name, or platform and job.
+    shown: String,
+    /// How the file's name begins.
+    label: String,
+    whom: Whom,
+    /// The policy's scope and conditions that say so.
+    scope: String,
+    conditions: Vec<String>,
+}
+
 pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Error> {
-    let (platform, who) = allow.whom.split_once(':').ok_or_else(|| {
-        usage("name the platform and the job").next("symbolon allow github:acme/shop --read PATH --expires 90d")
-    })?;
     let expires_ms = allow.expires.ms()?;
     let client = connect(settings).await?;
-    let issuer = issuer::find(&client, platform).await?.set.unwrap_or_default();
-    let whom = while_waiting("asking who that is", whom(&issuer, who)).await?;
+    let subject = match allow
+        .whom
+        .split_once(':')
+        .filter(|_| !allow.whom.starts_with("spiffe://"))
+    {
+        Some((platform, who)) => jobs(allow, &client, platform, who).await?,
+        None => agent(allow, &client).await?,
+    };
     let mut resources = Vec::new();
     for path in &allow.read {
-        resources.push(resource(&client, path.trim_end_matches('/')).await?);
+        resources.push(resource(&client, path).await?);
     }
-    let name = allow.file_name(platform, &whom);
-    if !allow.also_by_outsiders {
-        forks::keep_out(&issuer, &allow.claims)?;
-    }
-    let text = policy(allow, &issuer, &whom, &resources, (&name, expires_ms))?;
-    let source = Source {
-        name: source_name(&allow.policies, &name)?,
-        text,
-    };
-
+    let name = allow.file_name(&subject);
+    let text = policy(allow, &subject, &resources, (&name, expires_ms));
     let current = while_waiting("asking for the current policies", client.policies()).await?;
-    let mut sources: Vec<Source> = current
-        .sources
-        .iter()
-        .map(|source| Source {
-            name: source.name.clone(),
-            text: source.text.clone(),
-        })
-        .collect();
-    sources.retain(|other| other.name != source.name);
-    sources.push(source.clone());
-    compile(&sources)?;
-    let ids: Vec<String> = whom
-        .claims
-        .iter()
-        .map(|(claim, value)| format!("{claim} {value}"))
-        .collect();
-    say(&format!("{platform}:{} is {}", whom.name, ids.join(", ")));
-    say(&differences(&current.sources, &sources));
+    let made = Made::new(&allow.policies, current, vec![(name, text)])?;
+    say(&made.differences());
     if allow.dry_run {
         return Ok(crate::DONE);
     }
-    let path = allow.policies.join(&name);
-    may_write(&path)?;
+    made.may_write(MADE_BY)?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;
-    let change = SignedChange {
+    let record = Record::new()
+        .with("who", subject.whom.name)
+        .with("policy", made.paths())
+        .with("expires", time(expires_ms));
+    let next = made.next();
+    let change = |payload| SignedChange {
         signatures_needed: operators.policy_signatures,
         done: format!(
-            "{platform}:{} may read {} until {}",
-            whom.name,
+            "{} may read {} until {}",
+            subject.shown,
             allow.read.join(", "),
             until(expires_ms)
         ),
-        record: Record::new()
-            .with("who", whom.name.as_str())
-            .with("policy", path.display().to_string())
-            .with("expires", time(expires_ms)),
-        next: format!(
-            "commit {}, so that the next symbolon policy apply keeps it",
-            path.display()
-        ),
-        payload: Payload::Policies(v1::SetPolicies {
-            previous: current.version,
-            sources: sources
-                .into_iter()
-                .map(|Source { name, text }| v1::PolicySource { name, text })
-                .collect(),
-        }),
+        record,
+        next,
+        payload,
     };
-    // The file first: a policy that is in force and in nobody's folder would go with the next change.
-    let before = std::fs::read(&path).ok();
-    write(&allow.policies, &path, &source.text, &current.sources)?;
-    let done = submit_or_save(&client, change, &allow.saving, settings).await;
-    if done.is_err() {
-        // The error is what the user has to know; the folder is as it was.
-        let _ = match before {
-            Some(before) => replace_file(&path, &before, Readers::All),
-            None => std::fs::remove_file(&path).map_err(|error| file(&path, &error)),
-        };
+    made.put_in_force(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
+        .await
+}
+
+/// A registered principal. The policy names its id too, because a name can go to another one.
+async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
+    let of_jobs = [&allow.branch, &allow.tag, &allow.environment]
+        .into_iter()
+        .any(Option::is_some);
+    if of_jobs || !allow.claims.is_empty() || allow.also_by_outsiders {
+        return Err(usage("these options are for jobs: name the platform and the job")
+            .next("symbolon allow github:acme/shop --read PATH --expires 90d"));
     }
-    done
+    let found = find(client, &allow.whom).await.map_err(|error| match error.code {
+        Code::NotFound => usage(error.message.clone())
+            .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
+        _ => error,
+    })?;
+    let mut kind = PrincipalKind::from_number(found.kind)
+        .map_or("unknown", PrincipalKind::name)
+        .to_owned();
+    kind.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+    let id = hex::encode(&found.id);
+    Ok(Subject {
+        shown: allow.whom.clone(),
+        label: found.name.rsplit('/').next().unwrap_or_default().to_owned(),
+        scope: format!("principal == {kind}::{}", quoted(&found.name)?),
+        conditions: vec![format!("principal.id == \"{id}\"")],
+        whom: Whom {
+            name: found.name,
+            claims: vec![("id".to_owned(), id)],
+        },
+    })
 }
 
 impl Allow {
@@ -181,10 +186,10 @@ impl Allow {
 
     /// `github-acme-shop-1f0c9a3e.cedar`: the same whenever the command differs only in its expiry, so that the new policy
     /// replaces the old one.
-    fn file_name(&self, platform: &str, whom: &Whom) -> String {
+    fn file_name(&self, subject: &Subject) -> String {
         let plain = |text: &str| text.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let whole = json!([
-            whom.claims,
+            subject.whom.claims,
             self.read,
             self.branch,
             self.tag,
@@ -193,7 +198,7 @@ impl Allow {
             self.also_by_outsiders
         ]);
         let hash = hex::encode(sha256(whole.to_string().as_bytes()));
-        let mut name = format!("{}-{}", plain(platform), plain(&whom.name));
+        let mut name = plain(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
     }
@@ -201,27 +206,38 @@ impl Allow {
 
 /// The scope of a secret or a folder. An operator who may not look takes it for a folder, unless it is one of a few words.
 async fn resource(client: &Client, path: &str) -> Result<String, Error> {
-    let path = secret_path(path)?;
+    // `leases/main` is the right to revoke leases, and `leases/main/` holds the roles.
+    let is_of_roles = path.ends_with('/')
+        && path
+            .trim_end_matches('/')
+            .rsplit_once('/')
+            .is_some_and(|(folder, _)| folder == LEASES);
+    let path = secret_path(path.trim_end_matches('/'))?;
     match while_waiting("looking at the path", client.metadata(path.as_str())).await {
+        Ok(_) if is_of_roles => Ok(format!("resource in Folder::\"{path}\"")),
         Ok(_) => Ok(format!("resource == Secret::\"{path}\"")),
         Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => {
             let listed = while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await;
             // Who may not look cannot be warned.
-            if listed.is_ok_and(|page| page.entries.is_empty()) {
+            let is_empty = listed.is_ok_and(|page| page.entries.is_empty());
+            if is_empty {
                 say(&format!("warning: there is nothing in {path} yet"));
             }
-            Ok(format!("resource in Folder::\"{path}\""))
+            // A role that is still to come is no folder.
+            Ok(
+                match path
+                    .as_str()
+                    .parse::<RoleName>()
+                    .is_ok_and(|role| role.path() == path.as_str())
+                    && is_empty
+                {
+                    true => format!("resource == Secret::\"{path}\""),
+                    false => format!("resource in Folder::\"{path}\""),
+                },
+            )
         }
         Err(error) => Err(error),
     }
-}
-
-/// As `policy apply FOLDER` names the file.
-fn source_name(folder: &Path, name: &str) -> Result<String, Error> {
-    let whole = std::path::absolute(folder).map_err(|error| file(folder, &error))?;
-    let last = whole.file_name().and_then(std::ffi::OsStr::to_str);
-    let last = last.ok_or_else(|| usage("--policies names a folder").next("--policies policies"))?;
-    Ok(format!("{last}/{name}"))
 }
 
 /// Cedar's form of a text.
@@ -235,13 +251,12 @@ fn quoted(text: &str) -> Result<String, Error> {
     }
 }
 
-fn policy(
-    allow: &Allow,
-    issuer: &v1::SetIssuer,
-    whom: &Whom,
-    resources: &[String],
-    (file, expires_ms): (&str, u64),
-) -> Result<String, Error> {
+async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Result<Subject, Error> {
+    let issuer: &v1::SetIssuer = &issuer::find(client, platform).await?.set.unwrap_or_default();
+    let whom = while_waiting("asking who that is", whom(issuer, who)).await?;
+    if !allow.also_by_outsiders {
+        forks::keep_out(issuer, &allow.claims)?;
+    }
     let in_group =
         |(claim, value): &(String, String)| quoted(&group(&issuer.name, claim, value, allow.also_by_outsiders));
     let (first, others) = whom.claims.split_first().ok_or_else(|| usage("no job is named"))?;
@@ -277,10 +292,24 @@ fn policy(
             .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
         with(claim, "==", value)?;
     }
+    let shown = format!("{platform}:{}", whom.name);
+    let ids = whom.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
+    say(&format!("{shown} is {}", Vec::from_iter(ids).join(", ")));
+    Ok(Subject {
+        label: shown.clone(),
+        shown,
+        scope: format!("principal is Job in Group::{}", in_group(first)?),
+        conditions,
+        whom,
+    })
+}
+
+fn policy(allow: &Allow, subject: &Subject, resources: &[String], (file, expires_ms): (&str, u64)) -> String {
     let until = until(expires_ms);
+    let mut conditions = subject.conditions.clone();
     conditions.push(format!("context.logTime < {expires_ms} // {until}"));
     let id = file.trim_end_matches(".cedar");
-    let words = crate::output::printable(&whom.name);
+    let words = crate::output::printable(&subject.whom.name);
     let mut text = format!(
         "{MADE_BY}{}\n// {words} reads {} until {until}.\n",
         allow.again(),
@@ -292,59 +321,17 @@ fn policy(
             number => format!("{id}-{}", number + 1),
         };
         text.push_str(&format!(
-            "@id(\"{id}\")\npermit(\n  principal is Job in Group::{},\n  action in [Action::\"read\", Action::\"list\", \
+            "@id(\"{id}\")\npermit(\n  {},\n  action in [Action::\"read\", Action::\"list\", \
              Action::\"readMetadata\"],\n  {resource}\n) when {{\n  {}\n}};\n",
-            in_group(first)?,
+            subject.scope,
             conditions.join(" &&\n  "),
         ));
     }
-    Ok(text)
+    text
 }
 
 /// To the minute.
 fn until(ms: u64) -> String {
     let text = show_ms(ms);
     format!("{} UTC", text.get(..16).unwrap_or(&text).replace('T', " "))
-}
-
-/// Refuses to replace a file that somebody wrote by hand.
-fn may_write(path: &Path) -> Result<(), Error> {
-    match std::fs::read_to_string(path) {
-        Ok(text) if !text.starts_with(MADE_BY) => {
-            let told = format!("{} was not made by this command, and stays", path.display());
-            Err(usage(told).next("rename it, or change it and run: symbolon policy apply"))
-        }
-        Ok(_) => Ok(()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(file(path, &error)),
-    }
-}
-
-/// Writes the policy. A new folder gets all policies in force, because the next `policy apply` takes it for the whole set.
-fn write(folder: &Path, path: &Path, text: &str, in_force: &[v1::PolicySource]) -> Result<(), Error> {
-    if !folder.exists() {
-        let place = std::path::absolute(folder).map_err(|error| file(folder, &error))?;
-        let around = place.parent().unwrap_or(&place);
-        std::fs::create_dir_all(around).map_err(|error| file(around, &error))?;
-        // It appears whole: a part of the set would later replace the whole.
-        let mut new = tempfile::Builder::new();
-        let new = new.permissions(Permissions::from_mode(0o755)).tempdir_in(around);
-        let new = new.map_err(|error| file(around, &error))?;
-        for source in in_force {
-            // Names are checked paths: no part is `..`.
-            let name = source
-                .name
-                .split_once('/')
-                .map_or(source.name.as_str(), |(_, name)| name);
-            let to = new.path().join(name);
-            let above = to.parent().unwrap_or(new.path());
-            std::fs::create_dir_all(above).map_err(|error| file(above, &error))?;
-            if folder.join(name) != path {
-                new_file(&to, source.text.as_bytes(), Readers::All)?;
-            }
-        }
-        std::fs::rename(new.path(), folder).map_err(|error| file(folder, &error))?;
-        say(&format!("{} is new, and holds all policies in force", folder.display()));
-    }
-    replace_file(path, text.as_bytes(), Readers::All)
 }

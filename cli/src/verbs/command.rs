@@ -2,29 +2,29 @@
 //! is unknown: the same bytes may be sent again.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Subcommand;
-use symbolon_client::{Client, Identity, Level, Options, Submitted, sign_command};
+use symbolon_client::{Client, Identity, Level, Submitted, sign_command};
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::PrincipalKind;
-use symbolon_wire::limits::{COMMAND_BYTES_MAX, EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
+use symbolon_wire::limits::COMMAND_BYTES_MAX;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::roster::{Operator, Roster};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, Message};
 
 use super::operators::differences;
+pub(crate) use super::saving::Saving;
+use super::saving::{Delivered, deliver};
 use crate::agree::{self, Signing};
 use crate::failure::{Error, file, not_empty, usage};
-use crate::limits::{COLLECT_WITHIN, EXPIRY_SPARE};
 use crate::output::{Record, printable, say, write_all};
 use crate::progress::while_waiting;
 use crate::session::{connect, identity, roster};
-use crate::settings::{Readers, Settings, new_file, replace_file};
-use crate::times::{ms, parse_duration, show_ms, time};
+use crate::settings::{Readers, Settings, replace_file};
+use crate::times::{show_ms, time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -54,58 +54,6 @@ pub(crate) enum Command {
     },
 }
 
-/// How a change that operators sign leaves this machine.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Saving {
-    /// Write the signed command to this file instead, for others to sign
-    #[arg(long, value_name = "FILE")]
-    save: Option<PathBuf>,
-    /// How long others have to sign, at most 7d (24h if left out); where one signature is enough, at most 10m
-    #[arg(long, value_parser = parse_duration, value_name = "TIME", requires = "save")]
-    sign_within: Option<Duration>,
-    /// Replace the file if there is one
-    #[arg(long, requires = "save")]
-    force: bool,
-}
-
-impl Saving {
-    /// Whether nothing is submitted yet.
-    pub(super) fn is_saved(&self) -> bool {
-        self.save.is_some()
-    }
-
-    /// How long the saved command is valid: never longer than nodes accept.
-    fn within(&self, signatures_needed: u32) -> Result<Duration, Error> {
-        let (most_ms, most) = match signatures_needed {
-            0 | 1 => (EXPIRY_AHEAD_MS_MAX, "10m"),
-            _ => (EXPIRY_AHEAD_SEVERAL_MS_MAX, "7d"),
-        };
-        if self.sign_within.is_some_and(|within| ms(within) > most_ms) {
-            let needed = signatures(signatures_needed);
-            return Err(usage(format!(
-                "a command that needs {needed} expires after {most} at the latest"
-            ))
-            .next(format!("--sign-within {most}, or less")));
-        }
-        let most = Duration::from_millis(most_ms).saturating_sub(EXPIRY_SPARE);
-        Ok(self.sign_within.unwrap_or(COLLECT_WITHIN).min(most))
-    }
-
-    /// Writes the command. Without `--force`, an existing file stays: it may hold the signatures of others.
-    fn write(&self, path: &Path, command: &[u8]) -> Result<(), Error> {
-        if self.force {
-            return replace_file(path, command, Readers::All);
-        }
-        let written = new_file(path, command, Readers::All);
-        written.map_err(|error| match path.exists() {
-            true => error
-                .because("it may hold signatures of others")
-                .next(format!("symbolon command show {}; --force replaces it", path.display())),
-            false => error,
-        })
-    }
-}
-
 /// A change that operators sign.
 pub(crate) struct SignedChange {
     pub(crate) payload: Payload,
@@ -117,14 +65,6 @@ pub(crate) struct SignedChange {
     pub(crate) record: Record,
     /// The next step after it.
     pub(crate) next: String,
-}
-
-/// `1 signature`, `2 signatures`.
-fn signatures(count: u32) -> String {
-    match count {
-        1 => "1 signature".to_owned(),
-        count => format!("{count} signatures"),
-    }
 }
 
 pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, Error> {
@@ -264,7 +204,7 @@ fn agreed(command: &ParsedCommand, path: &Path, body_hash: Option<&str>, setting
 }
 
 /// How several operators sign one change.
-const COLLECT: &str =
+pub(super) const COLLECT: &str =
     "give --save FILE, let the others run symbolon command sign FILE, then symbolon command submit FILE";
 
 /// Signs a change; submits it if one signature is enough, and saves it for the others if it is not.
@@ -274,49 +214,22 @@ pub(crate) async fn submit_or_save(
     saving: &Saving,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let signatures_needed = change.signatures_needed;
-    if let Some(path) = &saving.save {
-        let mut message = client.build_command(change.payload, saving.within(signatures_needed)?);
-        client.sign_command(&mut message)?;
-        let encoded = Bytes::from(message.encode_to_vec());
-        saving.write(path, &encoded)?;
-        let (needed, file) = (signatures(signatures_needed), path.display());
-        say(&match signatures_needed {
-            0 | 1 => format!(
-                "saved, nothing is changed yet; {needed} is needed, and it is there\n  next     symbolon command submit {file}"
-            ),
-            _ => format!(
-                "saved, nothing is changed yet; {needed} are needed, yours is there\n  \
-                 next     the others look at it (symbolon command show {file}) and sign it: symbolon command sign {file}\n  \
-                 then     symbolon command submit {file}"
-            ),
-        });
-        settings
-            .output
-            .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
-        return Ok(crate::DONE);
-    }
-    if signatures_needed > 1 {
-        let error = Error::new(
-            Code::TooFewSignatures,
-            format!("this change needs {signatures_needed} operators' signatures"),
-        );
-        return Err(error.next(COLLECT));
-    }
-    let mut message = client.build_command(change.payload, Options::default().command_life);
-    client.sign_command(&mut message)?;
-    let done = while_waiting("submitting", send(client, message)).await;
-    let done = done.map_err(|error| match error.code {
-        Code::TooFewSignatures => error.next(COLLECT),
-        _ => error,
-    })?;
+    let done = match deliver(client, change.payload, change.signatures_needed, saving).await? {
+        Delivered::Submitted(done) => done,
+        Delivered::Saved(encoded) => {
+            settings
+                .output
+                .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
+            return Ok(crate::DONE);
+        }
+    };
     say(&format!("{}\n  next     {}", change.done, change.next));
     settings.output.one(&submitted(change.record, &done))?;
     Ok(crate::DONE)
 }
 
 /// Submits a command to the log. One that lets waiting nodes go on is sent to these first.
-async fn send(client: &Client, message: v1::Command) -> Result<Submitted, Error> {
+pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submitted, Error> {
     let wakes = match parse(&message.encode_to_vec().into())?.payload {
         Payload::GoOn(_) => true,
         Payload::LoseNode(_) => super::operators::some_wait(client).await,
@@ -678,14 +591,6 @@ fn submitted(record: Record, done: &Submitted) -> Record {
 mod tests {
     use super::*;
 
-    fn saving(sign_within: Option<Duration>, force: bool) -> Saving {
-        Saving {
-            save: None,
-            sign_within,
-            force,
-        }
-    }
-
     /// Names of files or a number of keys are not enough: signers must see all content.
     #[test]
     fn signers_see_all_that_they_sign() {
@@ -758,34 +663,6 @@ mod tests {
             let told = format!("{:?}", shown(&command(payload), true));
             assert!(told.contains(&fingerprint) && told.contains(&"07".repeat(16)), "{told}");
         }
-    }
-
-    #[test]
-    fn a_saved_command_holds_as_long_as_nodes_would_take_it() {
-        let minutes = |minutes: u64| Duration::from_secs(minutes * 60);
-        for sign_within in [None, Some(minutes(10))] {
-            let within = saving(sign_within, false).within(1).unwrap();
-            assert_eq!(within, minutes(9), "nodes whose log time is behind take it, too");
-        }
-        assert_eq!(saving(None, false).within(2).unwrap(), COLLECT_WITHIN);
-        assert!(saving(Some(minutes(11)), false).within(1).is_err());
-        assert!(saving(Some(minutes(11)), false).within(2).is_ok());
-        assert!(saving(Some(minutes(8 * 24 * 60)), false).within(2).is_err());
-    }
-
-    #[test]
-    fn a_file_with_signatures_is_replaced_only_if_asked_for() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("p.command");
-        saving(None, false).write(&path, b"one").unwrap();
-        let error = saving(None, false).write(&path, b"two").unwrap_err().to_string();
-        assert!(
-            error.contains("signatures of others") && error.contains("--force"),
-            "{error}"
-        );
-        assert_eq!(std::fs::read(&path).unwrap(), b"one");
-        saving(None, true).write(&path, b"two").unwrap();
-        assert_eq!(std::fs::read(&path).unwrap(), b"two");
     }
 
     #[test]

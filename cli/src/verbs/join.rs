@@ -52,20 +52,15 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
     let made = Invitation::new(endpoint(settings)?, &invite.name, &mut rand::rng())?;
     let expires_ms = invite.expires.ms()?;
     let until_ms = now_ms()?.saturating_add(ms(invite.within)).min(expires_ms);
-    let payload = Payload::Invite(v1::InvitePrincipal {
-        until_ms,
-        register: Some(v1::RegisterPrincipal {
-            id: Bytes::copy_from_slice(made.principal().bytes()),
-            tenant: Bytes::copy_from_slice(client.roster().first_tenant.bytes()),
-            kind: PrincipalKind::Workload as u32,
-            name: made.name().to_owned(),
-            owner: invite.owner.clone(),
-            purpose: invite.purpose.clone(),
-            expires_ms,
-            groups: invite.groups.clone(),
-            keys: vec![Bytes::copy_from_slice(made.spki())],
-        }),
-    });
+    let register = v1::RegisterPrincipal {
+        kind: PrincipalKind::Workload as u32,
+        owner: invite.owner.clone(),
+        purpose: invite.purpose.clone(),
+        expires_ms,
+        groups: invite.groups.clone(),
+        ..v1::RegisterPrincipal::default()
+    };
+    let payload = invitation(client, &made, register, until_ms);
     let told = (
         format!(
             "{} may join once, until {}; the invitation is below",
@@ -89,6 +84,25 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
     Ok(done)
 }
 
+/// The command that makes an invitation count.
+pub(super) fn invitation(
+    client: &Client,
+    made: &Invitation,
+    register: v1::RegisterPrincipal,
+    until_ms: u64,
+) -> Payload {
+    Payload::Invite(v1::InvitePrincipal {
+        until_ms,
+        register: Some(v1::RegisterPrincipal {
+            id: Bytes::copy_from_slice(made.principal().bytes()),
+            tenant: Bytes::copy_from_slice(client.roster().first_tenant.bytes()),
+            name: made.name().to_owned(),
+            keys: vec![Bytes::copy_from_slice(made.spki())],
+            ..register
+        }),
+    })
+}
+
 /// Where a machine keeps its own key.
 #[derive(Debug, Args)]
 #[command(
@@ -101,17 +115,31 @@ pub(crate) struct Join {
     out: Option<PathBuf>,
 }
 
-pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
-    let invitation = Invitation::parse(&read()?)?;
-    let name = invitation.name().rsplit('/').next().unwrap_or_default().to_owned();
-    let folder = settings.user_file.parent().unwrap_or_else(|| Path::new("."));
-    let out = join
-        .out
-        .clone()
-        .unwrap_or_else(|| folder.join(format!("{name}.identity")));
+/// A machine that has joined.
+pub(super) struct Joined {
+    pub(super) file: PathBuf,
+    /// Whether its context is the one in use.
+    is_chosen: bool,
+}
+
+/// The name of its context.
+fn context(invitation: &Invitation) -> &str {
+    invitation.name().rsplit('/').next().unwrap_or_default()
+}
+
+pub(super) fn usual_file(invitation: &Invitation, settings: &Settings) -> PathBuf {
+    settings
+        .user_file
+        .with_file_name(format!("{}.identity", context(invitation)))
+}
+
+/// Uses the invitation, and keeps the new identity in a file and in a context.
+pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings: &Settings) -> Result<Joined, Error> {
+    let out = out.map_or_else(|| usual_file(invitation, settings), Path::to_owned);
     let out = std::path::absolute(&out).map_err(|error| crate::failure::file(&out, &error))?;
     if out.exists() {
-        return Err(local(format!("{} exists already", out.display())).next("--out FILE names another"));
+        return Err(local(format!("{} exists already", out.display()))
+            .next("remove it if its identity is not needed any more; or: symbolon join --out FILE"));
     }
     if let Some(above) = out.parent() {
         std::fs::create_dir_all(above).map_err(|error| crate::failure::file(above, &error))?;
@@ -123,34 +151,46 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
     };
     let joining = invitation.join(options, |identity| Ok(identity.save(&out, Overwrite::Never)?));
     let joined = while_waiting("joining", joining).await;
-    let identity = joined.inspect_err(|error| {
+    joined.inspect_err(|error| {
         // The key is of no use, unless the cluster may have taken it.
         if error.code != Code::OutcomeUnknown {
             let _ = std::fs::remove_file(&out);
         }
     })?;
     let address = invitation.endpoint().to_string();
-    let written = write_context(&settings.user_file, &name, &address, &out)?;
+    let written = write_context(&settings.user_file, context(invitation), &address, &out)?;
+    Ok(Joined {
+        file: out,
+        is_chosen: written.chosen,
+    })
+}
+
+pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
+    let invitation = Invitation::parse(&read()?)?;
+    let (joined, name) = (
+        accept(&invitation, join.out.as_deref(), settings).await?,
+        context(&invitation),
+    );
     say(&format!(
         "this machine is {} now\n  next     symbolon {}doctor",
-        identity.name(),
-        if written.chosen {
+        invitation.name(),
+        if joined.is_chosen {
             String::new()
         } else {
             format!("--context {name} ")
         }
     ));
     let record = Record::new()
-        .with("name", identity.name())
-        .with("principal", identity.principal().to_string())
-        .with("identity", out.display().to_string())
+        .with("name", invitation.name())
+        .with("principal", invitation.principal().to_string())
+        .with("identity", joined.file.display().to_string())
         .with("context", name);
     settings.output.one(&record)?;
     Ok(crate::DONE)
 }
 
 /// The invitation, from the terminal without an echo, or from standard input: other users see arguments.
-fn read() -> Result<Zeroizing<String>, Error> {
+pub(super) fn read() -> Result<Zeroizing<String>, Error> {
     use std::io::IsTerminal as _;
     let failed = |error: std::io::Error| local(format!("the invitation cannot be read: {error}"));
     if std::io::stdin().is_terminal() {

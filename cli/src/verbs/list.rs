@@ -15,7 +15,6 @@ use crate::progress::while_waiting;
 use crate::session::{connect, connect_for_long, secret_path};
 use crate::settings::Settings;
 use crate::times::{ms, parse_past, time};
-use crate::verbs::tree;
 
 #[derive(Debug, Args)]
 #[command(
@@ -59,7 +58,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
     }
     if list.recursive || list.since.is_some() {
         let client = connect_for_long(settings).await?;
-        let found = while_waiting("listing", tree::secrets(&client, folder)).await?;
+        let found = while_waiting("listing", client.secrets_below(folder)).await?;
         let (records, nothing) = match list.since {
             Some(since_ms) => {
                 // After an outage, log time lags behind for up to a minute.

@@ -16,13 +16,16 @@ pub(crate) mod docs;
 pub(crate) mod doctor;
 pub(crate) mod edit;
 pub(crate) mod forks;
+pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod identity;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod issuer;
 pub(crate) mod join;
+pub(crate) mod lease;
 pub(crate) mod list;
+mod made_policies;
 pub(crate) mod mcp;
 pub(crate) mod metadata;
 pub(crate) mod node;
@@ -33,9 +36,9 @@ pub(crate) mod prove;
 pub(crate) mod rotation;
 pub(crate) mod run;
 pub(crate) mod runs;
+mod saving;
 pub(crate) mod secrets;
 pub(crate) mod status;
-mod tree;
 mod unseal_keys;
 pub(crate) mod versions;
 mod warnings;
@@ -64,7 +67,7 @@ pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Re
 /// Runs all other verbs.
 pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
     // Who joins has no identity yet.
-    let joins = matches!(verb, Verb::Join(_));
+    let joins = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
     let done = online(verb, &settings).await;
     done.map_err(|error| command::keep_unknown(error, &settings))
         .map_err(|error| if joins { error } else { stranger(error, &settings) })
@@ -134,6 +137,8 @@ async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Allow(allow) => allow::allow(&allow, settings).await,
         Verb::Database(verb) => rotation::databases::databases(&verb, settings).await,
         Verb::Rotation(verb) => rotation::rotations(&verb, settings).await,
+        Verb::Gateway(verb) => gateway::gateway(&verb, settings).await,
+        Verb::Lease(verb) => lease::leases(&verb, settings).await,
         Verb::Access(access) => access::access(&access, settings).await,
         Verb::Run(run) => run::run(&run, settings).await,
         Verb::Mcp(mcp) => mcp::mcp(mcp, settings).await,

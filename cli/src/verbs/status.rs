@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use symbolon_client::{Client, Code};
+use symbolon_gateway::overdue::{Overdue, restored_ms};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::v1::StatusReply;
 
@@ -13,7 +14,6 @@ use crate::progress::while_waiting;
 use crate::session::connect;
 use crate::settings::Settings;
 use crate::times::{now_ms, time};
-use crate::verbs::rotation::overdue::{Overdue, restored_ms};
 use crate::verbs::unseal_keys;
 use crate::verbs::warnings::warnings;
 
@@ -50,7 +50,7 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     match Overdue::read(&client).await {
         Ok(overdue) => {
             for warning in overdue.warnings(client.now_ms(), restored_ms(&answers)) {
-                say(&format!("warning: {warning}"));
+                say(&format!("warning: {}", crate::output::printable(&warning)));
             }
         }
         // Rotations are not the business of everybody who may see the nodes.

@@ -85,7 +85,7 @@ impl SignedReply {
     }
 
     /// The same, under whichever of these rosters the node signed.
-    pub(super) fn signed_under(&self, rosters: &Rosters) -> Result<(u64, Hash), BadProof> {
+    pub(crate) fn signed_under(&self, rosters: &Rosters) -> Result<(u64, Hash), BadProof> {
         let boot = boot(&self.boot, rosters)?;
         let decoded = v1::ReadReply::decode(bytes("receipt.reply", &self.reply)?)
             .map_err(|_| BadProof::Field { field: "receipt.reply" })?;

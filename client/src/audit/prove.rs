@@ -79,7 +79,8 @@ impl Demand<'_> {
         let begun = Instant::now();
         loop {
             let anchor = anchor_of(self.client, self.node).await?;
-            let asked = self.ask(anchor.as_ref().map_or(0, |anchor| anchor.size)).await;
+            // With 0 the node would show only the entry, and not hurry to anchor it.
+            let asked = self.ask(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size)).await;
             let reply = asked.map_err(|refused| self.denied(refused))?;
             if let Ok(hash) = Hash::try_from(reply.archived.as_ref()) {
                 return Err(self.archived(&hash));

@@ -25,7 +25,7 @@ use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// One cluster at a time: the machine has two cores, and the tests assert measured figures.
-static TURN: Mutex<()> = Mutex::const_new(());
+pub static TURN: Mutex<()> = Mutex::const_new(());
 
 /// Policies that let the group `writers` do all and `readers` read below `prod`.
 pub const POLICIES: &str = r#"@id("writers") permit(principal in Group::"writers", action, resource);

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 
 use super::grants::{Grant, difference};
-use super::{Mysql, cell, name, named, quoted};
+use super::{Mysql, cell, leases, name, named, quoted};
+use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{Server, Setup, taken};
 use crate::{Fault, Trouble};
@@ -11,7 +12,7 @@ use crate::{Fault, Trouble};
 /// The oldest versions: roles, and all statements used here.
 const OLDEST: [(&str, (u32, u32)); 2] = [("MySQL", (8, 0)), ("MariaDB", (10, 4))];
 /// The plugins whose passwords can be changed here.
-const PLUGINS: [&str; 3] = ["mysql_native_password", "caching_sha2_password", "sha256_password"];
+pub(super) const PLUGINS: [&str; 3] = ["mysql_native_password", "caching_sha2_password", "sha256_password"];
 
 #[async_trait]
 impl Setup for Mysql {
@@ -49,12 +50,7 @@ impl Setup for Mysql {
     async fn make_manager(&mut self, manager: &str, password: &Password) -> Result<Vec<String>, Trouble> {
         let account = named(manager, "%");
         if self.hosts(manager).await?.is_empty() {
-            let plugin = if self.is_mariadb {
-                "mysql_native_password"
-            } else {
-                "caching_sha2_password"
-            };
-            let identified = self.identified(plugin, password);
+            let identified = self.identified(self.usual_plugin(), password);
             self.run(&format!("CREATE USER {account} {identified} PASSWORD EXPIRE NEVER"))
                 .await?;
         } else if Self::log_in(&self.address, manager, password).await.is_err() {
@@ -68,7 +64,15 @@ impl Setup for Mysql {
             // To set a default role; on managed servers nobody may.
             self.if_allowed(&format!("GRANT UPDATE ON mysql.* TO {account}"))
                 .await?;
+            self.if_allowed(&leases::mark(manager, "%").to(&account, true)).await?;
         }
+        // To end the sessions of leases. MariaDB has this right from 10.5.2 on.
+        let ends = if self.is_mariadb {
+            "PROCESS /*M!100502 , CONNECTION ADMIN */"
+        } else {
+            "CONNECTION_ADMIN"
+        };
+        self.if_allowed(&format!("GRANT {ends} ON *.* TO {account}")).await?;
         self.run(&mark(manager).to(&account, true)).await?;
         let unlocked = match self.is_mariadb {
             true => "User <> 'mariadb.sys'",
@@ -81,7 +85,7 @@ impl Setup for Mysql {
             ))
             .await?;
         let mut accounts = Vec::new();
-        'accounts: for one in all {
+        'accounts: for one in all.into_iter().filter(|one| !is_lease(one)) {
             for (host, _) in self.hosts(&one).await? {
                 for grant in self.grants(&one, &host).await?.iter().filter(|grant| !grant.is_taken) {
                     // Otherwise somebody else manages this one.
@@ -133,13 +137,9 @@ impl Setup for Mysql {
                 next,
             ));
         }
-        let special = format!(
-            "SELECT User FROM mysql.user WHERE User = {} AND (Super_priv = 'Y' OR Create_user_priv = 'Y')",
-            quoted(account)
-        );
-        match self.texts(&special).await?.is_empty() {
-            true => Ok(()),
-            false => Err(Trouble::new(
+        match self.is_admin(account).await? {
+            false => Ok(()),
+            true => Err(Trouble::new(
                 format!("{account} is an admin of the server"),
                 "give the program an ordinary account",
             )),
@@ -197,13 +197,21 @@ impl Mysql {
             .collect())
     }
 
+    pub(super) async fn is_admin(&mut self, account: &str) -> Result<bool, Trouble> {
+        let special = format!(
+            "SELECT User FROM mysql.user WHERE User = {} AND (Super_priv = 'Y' OR Create_user_priv = 'Y')",
+            quoted(account)
+        );
+        Ok(!self.texts(&special).await?.is_empty())
+    }
+
     async fn grants(&mut self, account: &str, host: &str) -> Result<Vec<Grant>, Trouble> {
         let account = named(account, host);
         let lines = self.texts(&format!("SHOW GRANTS FOR {account}")).await?;
         Ok(lines.iter().filter_map(|line| Grant::parse(line, &account)).collect())
     }
 
-    async fn all_grants(&mut self, account: &str) -> Result<Vec<Grant>, Trouble> {
+    pub(super) async fn all_grants(&mut self, account: &str) -> Result<Vec<Grant>, Trouble> {
         let mut all = Vec::new();
         for (host, _) in self.hosts(account).await? {
             all.extend(self.grants(account, &host).await?);
@@ -370,7 +378,7 @@ impl Mysql {
     }
 
     /// The default roles, by host.
-    async fn roles(&mut self, account: &str) -> Result<Vec<(String, String)>, Trouble> {
+    pub(super) async fn roles(&mut self, account: &str) -> Result<Vec<(String, String)>, Trouble> {
         let account = quoted(account);
         let asked = match self.is_mariadb {
             true => format!(

@@ -4,6 +4,7 @@
 mod accounts;
 mod grants;
 mod hashes;
+mod leases;
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::{Fault, Trouble};
 
 /// What the server answers to a login that it refuses, and to statements that need more rights.
 const REFUSED: [u16; 2] = [1045, 1698];
-const NO_RIGHT: [u16; 9] = [1044, 1045, 1142, 1143, 1227, 1370, 1410, 1698, 1787];
+const NO_RIGHT: [u16; 10] = [1044, 1045, 1095, 1142, 1143, 1227, 1370, 1410, 1698, 1787];
 /// Of accounts that are locked, or whose password has expired.
 const LOCKED: [u16; 4] = [1820, 1862, 3118, BLOCKED];
 /// Of accounts with too many failed logins on MariaDB.
@@ -120,6 +121,31 @@ impl Mysql {
         }
     }
 
+    /// Ends all sessions of an account but this one.
+    async fn kill_sessions(&mut self, account: &str) -> Result<(), Trouble> {
+        let this = self.text("SELECT CAST(connection_id() AS CHAR)").await?;
+        for (user, _, id) in self.processes().await? {
+            if user == account && id != this {
+                // It may have ended meanwhile.
+                match self.run(&format!("KILL {id}")).await {
+                    Err(trouble) if !trouble.because.iter().any(|why| why.contains("Unknown thread")) => {
+                        return Err(trouble);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn usual_plugin(&self) -> &'static str {
+        if self.is_mariadb {
+            "mysql_native_password"
+        } else {
+            "caching_sha2_password"
+        }
+    }
+
     /// The sessions that this user may see: user, host, id.
     async fn processes(&mut self) -> Result<Vec<(String, String, String)>, Trouble> {
         let rows = self.rows("SHOW PROCESSLIST").await?;
@@ -210,19 +236,7 @@ impl Server for Mysql {
     async fn end_sessions(&mut self, account: &str, password: &Password) -> Result<(), Trouble> {
         // Each user may end its own sessions; for those of others, many admins have no right to pass on.
         let mut own = Self::log_in(&self.address, account, password).await?;
-        let this = own.text("SELECT CAST(connection_id() AS CHAR)").await?;
-        for (user, _, id) in own.processes().await? {
-            if user == account && id != this {
-                // It may have ended meanwhile.
-                match own.run(&format!("KILL {id}")).await {
-                    Err(trouble) if !trouble.because.iter().any(|why| why.contains("Unknown thread")) => {
-                        return Err(trouble);
-                    }
-                    _ => {}
-                }
-            }
-        }
-        Ok(())
+        own.kill_sessions(account).await
     }
 
     async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), Trouble> {

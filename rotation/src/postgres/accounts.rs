@@ -8,14 +8,16 @@ use tokio_postgres::error::SqlState;
 
 use super::{OLDEST, Postgres};
 use crate::Trouble;
+use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{Setup, taken};
 
 /// PostgreSQL cuts longer names.
 const NAME_MAX: usize = 63;
 
-/// The settings of an account: the database for which each is meant, if it is not for all, and its name.
-type Settings = BTreeMap<(Option<String>, String), String>;
+/// A setting of an account: the database for which it is meant, if it is not for all, and its name.
+type Setting = (Option<String>, String);
+type Settings = BTreeMap<Setting, String>;
 
 #[async_trait]
 impl Setup for Postgres {
@@ -47,6 +49,9 @@ impl Setup for Postgres {
         let mut accounts = Vec::new();
         for row in self.within(self.client.query(all, &[&name])).await? {
             let account: String = row.get(0);
+            if is_lease(&account) {
+                continue;
+            }
             let grant = format!("GRANT {} TO {manager} WITH ADMIN OPTION", escape_identifier(&account));
             // Otherwise somebody else manages this one.
             if row.get(1) || self.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
@@ -148,9 +153,13 @@ impl Postgres {
     }
 
     async fn settings(&self, account: &str) -> Result<Settings, Trouble> {
-        let asked = "SELECT datname, unnest(setconfig) FROM pg_db_role_setting JOIN pg_roles ON pg_roles.oid = setrole \
-                     LEFT JOIN pg_database ON pg_database.oid = setdatabase WHERE rolname = $1";
-        let rows = self.within(self.client.query(asked, &[&account])).await?;
+        // For each database in turn: the index begins with it, and thousands of leases have settings.
+        let asked = format!(
+            "SELECT datname, unnest((SELECT setconfig FROM pg_db_role_setting WHERE setdatabase = d.oid AND setrole = to_regrole({}))) \
+             FROM (SELECT oid, datname FROM pg_database UNION ALL SELECT 0, NULL) d",
+            escape_literal(&escape_identifier(account))
+        );
+        let rows = self.rows(&asked).await?;
         let setting = |row: &tokio_postgres::Row| {
             let (name, value) = row.get::<_, &str>(1).split_once('=')?;
             Some(((row.get(0), name.to_owned()), value.to_owned()))
@@ -172,53 +181,71 @@ impl Postgres {
         }
     }
 
-    /// Gives `twin` the settings of `owner`, such as its search path. In it, `"$user"` becomes the name of the role that
-    /// `owner` acts as: sessions of the twin may have another.
-    pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), Trouble> {
-        let (mut wanted, of_twin) = (self.settings(owner).await?, self.settings(twin).await?);
+    /// The settings with which another account acts as `owner` does, such as its search path. In it, `"$user"` becomes the name of
+    /// the role that `owner` acts as: sessions of the other account may have another.
+    async fn wanted(&self, owner: &str) -> Result<Settings, Trouble> {
+        let mut wanted = self.settings(owner).await?;
         let (role, here) = ((None, "role".to_owned()), Some(self.address.name.clone()));
         let acts_as = wanted.entry(role).or_insert_with(|| owner.to_owned()).clone();
         let is_here = |of: &Option<String>| of.is_none() || *of == here;
         if !wanted.keys().any(|(of, name)| name == "search_path" && is_here(of)) {
-            let path = "SELECT current_setting('search_path')";
-            let path = self.within(self.client.query_one(path, &[])).await?.get(0);
-            wanted.insert((here, "search_path".to_owned()), path);
+            wanted.insert((here, "search_path".to_owned()), self.search_path.clone());
         }
         for ((_, name), value) in &mut wanted {
             if name == "search_path" {
                 *value = value.replace("\"$user\"", &escape_identifier(&acts_as));
             }
         }
-        let change = |(of, name): &(Option<String>, String)| {
-            let place = match of {
-                Some(database) => format!("IN DATABASE {} ", escape_identifier(database)),
-                None => String::new(),
-            };
-            let name = name.split('.').map(escape_identifier).collect::<Vec<_>>().join(".");
-            (format!("ALTER ROLE {} {place}", escape_identifier(twin)), name)
-        };
+        Ok(wanted)
+    }
+
+    /// The statements that give a new account the settings of `owner`.
+    pub(super) async fn settings_like(&self, owner: &str, account: &str) -> Result<String, Trouble> {
+        let wanted = self.wanted(owner).await?;
+        Ok(Vec::from_iter(wanted.iter().map(|(setting, value)| set(account, setting, value))).join("; "))
+    }
+
+    /// Gives `twin` the settings of `owner`.
+    pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), Trouble> {
+        let (wanted, of_twin) = (self.wanted(owner).await?, self.settings(twin).await?);
         for setting in of_twin.keys().filter(|setting| !wanted.contains_key(setting)) {
-            let (alter, name) = change(setting);
+            let (alter, name) = alter(twin, setting);
             self.run(&format!("{alter}RESET {name}")).await?;
         }
         for (setting, value) in wanted
             .iter()
             .filter(|(setting, value)| of_twin.get(setting) != Some(value))
         {
-            let ((alter, name), value) = (change(setting), escape_literal(value));
-            // The server parses the value, and so quotes it as this setting needs it. As another role it could not go on.
-            let statements = match setting.1.as_str() {
-                "role" => format!("{alter}SET role = {value}"),
-                plain => format!(
-                    "SELECT set_config({}, {value}, true); {alter}SET {name} FROM CURRENT",
-                    escape_literal(plain)
-                ),
-            };
-            if !self.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &statements).await? {
+            if !self
+                .unless(&SqlState::INSUFFICIENT_PRIVILEGE, &set(twin, setting, value))
+                .await?
+            {
+                let (alter, name) = alter(twin, setting);
                 let told = format!("only a superuser can give {twin} the setting {name} of {owner}");
                 return Err(Trouble::new(told, format!("as a superuser: {alter}SET {name} = …")));
             }
         }
         Ok(())
+    }
+}
+
+/// How a statement begins that changes a setting of an account, and the setting's name in it.
+fn alter(account: &str, (of, name): &Setting) -> (String, String) {
+    let place = match of {
+        Some(database) => format!("IN DATABASE {} ", escape_identifier(database)),
+        None => String::new(),
+    };
+    let name = name.split('.').map(escape_identifier).collect::<Vec<_>>().join(".");
+    (format!("ALTER ROLE {} {place}", escape_identifier(account)), name)
+}
+
+fn set(account: &str, setting: &Setting, value: &str) -> String {
+    let ((alter, name), value) = (alter(account, setting), escape_literal(value));
+    match setting.1.as_str() {
+        // Lists of names, which only the server can quote.
+        list @ ("search_path" | "temp_tablespaces" | "local_preload_libraries" | "session_preload_libraries") => {
+            format!("SELECT pg_catalog.set_config('{list}', {value}, true); {alter}SET {name} FROM CURRENT")
+        }
+        _ => format!("{alter}SET {name} = {value}"),
     }
 }

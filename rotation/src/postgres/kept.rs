@@ -26,13 +26,18 @@ impl Postgres {
     /// Runs a statement that gives an account a password, in the form in which the server keeps that of `like`. So the server
     /// never sees the password, and neither do its logs, unless it takes no other form.
     pub(super) async fn with_password(
-        &self,
+        &mut self,
         (account, password): (&str, &Password),
         like: &str,
         statement: impl Fn(&str) -> String,
     ) -> Result<(), Trouble> {
         let text = password.expose();
-        let hash = match self.keeps_md5(like).await? {
+        let is_md5 = match self.keeps_md5.get(like) {
+            Some(known) => *known,
+            None => self.keeps_md5(like).await?,
+        };
+        self.keeps_md5.insert(like.to_owned(), is_md5);
+        let hash = match is_md5 {
             true => md5(text.as_bytes(), account),
             false => scram_sha_256(text.as_bytes()),
         };

@@ -2,7 +2,9 @@
 
 mod accounts;
 mod kept;
+mod leases;
 
+use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::future::Future;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{Client, Config, NoTls, Socket};
+use tokio_postgres::{Client, Config, NoTls, Row, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::Address;
@@ -31,6 +33,10 @@ pub(crate) struct Postgres {
     address: Address,
     user: String,
     password: Password,
+    /// The search path of accounts that have none of their own.
+    search_path: String,
+    /// By account: whether the server keeps its password as md5.
+    keeps_md5: BTreeMap<String, bool>,
 }
 
 impl Postgres {
@@ -74,10 +80,35 @@ impl Postgres {
         });
         Ok(Self {
             client: opened?,
+            search_path: String::new(),
+            keeps_md5: BTreeMap::new(),
             address: address.clone(),
             user: user.to_owned(),
             password: Password::new(password.expose()),
         })
+    }
+
+    /// As [`Self::log_in`], for a session that runs statements. The owner of a database chooses the settings of its sessions, and a
+    /// lease may have the owner's rights: with its own tables and functions first in the search path, it would act as this user.
+    pub(crate) async fn for_work(address: &Address, user: &str, password: &Password) -> Result<Self, Trouble> {
+        let mut session = Self::log_in(address, user, password).await?;
+        let usual = session.rows("SHOW search_path").await?.pop();
+        session.search_path = usual.map(|row| row.get(0)).unwrap_or_default();
+        session.run("SET search_path = pg_catalog, pg_temp").await?;
+        Ok(session)
+    }
+
+    /// In one round trip.
+    async fn rows(&self, query: &str) -> Result<Vec<Row>, Trouble> {
+        self.within(self.client.query_typed(query, &[])).await
+    }
+
+    async fn terminate(&self, account: &str) -> Result<(), Trouble> {
+        let account = escape_literal(account);
+        self.run(&format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = {account}"
+        ))
+        .await
     }
 
     async fn within<T>(&self, doing: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, Trouble> {
@@ -183,8 +214,7 @@ impl Server for Postgres {
     }
 
     async fn end_sessions(&mut self, account: &str, _: &Password) -> Result<(), Trouble> {
-        let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1";
-        self.within(self.client.query(end, &[&account])).await.map(drop)
+        self.terminate(account).await
     }
 
     async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), Trouble> {
@@ -242,5 +272,8 @@ fn failed(address: &Address, user: &str, error: &tokio_postgres::Error) -> Troub
         ),
         _ => (format!("{place} refuses"), "see the reason".to_owned()),
     };
-    Trouble::new(told, next).because(answer.message())
+    let detail = answer.detail().and_then(|detail| detail.lines().next());
+    detail
+        .into_iter()
+        .fold(Trouble::new(told, next).because(answer.message()), Trouble::because)
 }

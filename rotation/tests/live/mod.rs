@@ -3,6 +3,7 @@
 mod mysql;
 mod postgres;
 mod redis;
+mod relay;
 
 use std::net::TcpListener;
 use std::process::Child;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 pub(crate) use mysql::Mysql;
 pub(crate) use redis::Redis;
+pub(crate) use relay::Relay;
 use symbolon_rotation::address::Address;
 use symbolon_rotation::password::Password;
 use symbolon_rotation::server::log_in;
@@ -38,7 +40,33 @@ pub(crate) trait Session: Send {
     async fn works(&mut self) -> bool;
 }
 
-fn free_port() -> u16 {
+/// Makes a test of each function, for each kind of server.
+macro_rules! on_each_server {
+    ($($name:ident)*) => {
+        crate::on_each_server!(@postgres crate::server::Server, $($name)*);
+        crate::on_each_server!(@mysql crate::live::Mysql, $($name)*);
+        crate::on_each_server!(@redis crate::live::Redis, $($name)*);
+    };
+    (@$kind:ident $server:ty, $($name:ident)*) => {
+        mod $kind {
+            $(#[tokio::test(flavor = "multi_thread")]
+            async fn $name() {
+                super::$name(<$server>::start().await).await;
+            })*
+        }
+    };
+}
+pub(crate) use on_each_server;
+
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let begun = std::time::Instant::now();
+    while !holds().await {
+        assert!(begun.elapsed() < Duration::from_secs(120), "never: {what}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+pub(crate) fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 

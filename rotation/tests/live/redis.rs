@@ -90,6 +90,12 @@ impl Redis {
         self.running = Some(Running(command.spawn().unwrap()));
     }
 
+    #[allow(dead_code, reason = "for the tests of the command line")]
+    pub(crate) fn signal(&self, signal: &str) {
+        let id = self.running.as_ref().unwrap().0.id().to_string();
+        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
+    }
+
     pub(crate) async fn ask<T: FromRedisValue>(&self, words: &str) -> RedisResult<T> {
         let mut admin = self.client("admin", "admin").await?;
         let mut words = words.split(' ');

@@ -11,12 +11,11 @@ use crate::output::{counted, say};
 use crate::progress::while_waiting;
 use crate::session::secret_path;
 use crate::verbs::batch::first_of;
-use crate::verbs::tree;
 
 /// Reads all secrets below `folder` of the cluster.
 pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<Item>, Error> {
     let folder = folder.trim_matches('/');
-    let paths = while_waiting("listing", tree::secrets(client, folder)).await?;
+    let paths = while_waiting("listing", client.secrets_below(folder)).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let read = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
     let (mut items, mut failures, mut hidden) = (Vec::new(), Vec::new(), 0);

@@ -1,29 +1,32 @@
-//! `database add|list|remove`: databases on which passwords rotate.
+//! `database add|list|remove`: databases on which passwords rotate, and programs lease accounts.
 
 use std::io::{IsTerminal, stdin};
 
 use clap::{Args, Subcommand};
+use symbolon_gateway::records::{Cluster, failed, told};
+use symbolon_gateway::rights::Rights;
+use symbolon_gateway::roles::{Gateways, path_of};
 use symbolon_rotation::address::Address;
 use symbolon_rotation::password::Password;
 use symbolon_rotation::records::{self, DATABASES, Database};
 use symbolon_rotation::server::log_in;
 use symbolon_wire::path::Path;
 
-use super::all;
-use super::records::{Cluster, failed, told};
+use super::{all, retell};
 use crate::failure::{Error, usage};
-use crate::output::{Record, say};
+use crate::output::{Record, say, say_next};
 use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
+use crate::session::{connect, connect_for_long, secret_path};
 use crate::settings::Settings;
 use crate::values::{self, Hidden, Source};
-use crate::verbs::tree;
+use crate::verbs::gateway::rights::{self, Signed};
+use crate::verbs::lease::wind_up;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Databases {
-    /// Make an account on a server that may change the passwords of others
+    /// Make an account on a server that may make and change others
     #[command(
-        after_help = "Example:\n  symbolon database add main postgres://admin@db.acme.example/shop\n  \
+        after_help = "Example:\n  symbolon database add main postgres://admin@db.acme.example/shop --gateway gw-1\n  \
                       symbolon database add orders mysql://admin@db.acme.example/orders      # or MariaDB\n  \
                       symbolon database add cache rediss://admin@cache.acme.example          # or Valkey\n\n\
                       The command asks for the admin's password, and does not keep it. Run it again for accounts that were \
@@ -33,11 +36,13 @@ pub(crate) enum Databases {
     /// List databases
     #[command(after_help = "Example:\n  symbolon database list")]
     List,
-    /// Forget a database that no rotation needs
+    /// Forget a database that no rotation and no role needs
     #[command(after_help = "Example:\n  symbolon database remove main")]
     Remove {
         /// Its name
         name: String,
+        #[command(flatten)]
+        signed: Signed,
     },
 }
 
@@ -51,6 +56,9 @@ pub(crate) struct Add {
     /// postgres://, mysql:// or rediss://, then ADMIN@HOST:PORT/DATABASE
     #[arg(value_name = "URL")]
     url: String,
+    /// Gateway that makes leases and changes passwords there; a new one gets an invitation
+    #[arg(long, value_parser = rights::name, value_name = "NAME")]
+    gateway: Option<String>,
     /// Its replica on which programs read, so that none loses its login (repeatable); `none` forgets those named before
     #[arg(long, value_name = "HOST:PORT")]
     replica: Vec<String>,
@@ -58,13 +66,15 @@ pub(crate) struct Add {
     // Our own code parses this: clap would quote it in its error, and it may be the password itself.
     #[arg(num_args = 0.., hide_possible_values = true)]
     password: Vec<String>,
+    #[command(flatten)]
+    signed: Signed,
 }
 
 pub(crate) async fn databases(verb: &Databases, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Databases::Add(add) => self::add(add, settings).await,
         Databases::List => list(settings).await,
-        Databases::Remove { name } => remove(name, settings).await,
+        Databases::Remove { name, signed } => remove(name, signed, settings).await,
     }
 }
 
@@ -72,7 +82,28 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let source = Source::parse(&add.password)?;
     let (address, admin) = Address::parse(&add.url).map_err(told)?;
     let path = secret_path(&format!("{DATABASES}/{}", add.name))?;
-    let cluster = Cluster(connect(settings).await?);
+    if add.gateway.is_some() && add.name.contains('/') {
+        return Err(usage("the name of a gateway's database has no /").next("choose a name such as main"));
+    }
+    let cluster = Cluster::new(connect_for_long(settings).await?);
+    let rotating = if add.gateway.is_some() {
+        all(&cluster).await?
+    } else {
+        Vec::new()
+    };
+    let assign = |rights: &mut Rights| {
+        if add.gateway.as_deref() == Some(rights.name()) {
+            let here = rotating.iter().filter(|(_, one)| one.by.database() == Some(&add.name));
+            rights
+                .rotations
+                .extend(here.map(|(path, _)| (path.to_string(), add.name.clone())));
+            rights.databases.insert(add.name.clone());
+        }
+    };
+    let plan = add
+        .signed
+        .plan(&cluster.client, add.gateway.as_deref(), assign, settings)
+        .await?;
     let password = password(source.as_ref(), &admin)?;
     let replicas = add.replica.iter().filter(|named| *named != FORGET);
     let replicas = replicas
@@ -127,22 +158,41 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     if accounts.is_empty() {
         say("warning: it may change no account yet; run this again once there is one");
     }
-    settings.output.one(
-        &Record::new()
-            .with("name", add.name.as_str())
-            .with("server", format!("{version} at {address}"))
-            .with("account", record.user)
-            .with("may_change", accounts)
-            .with(
-                "replicas",
-                record.replicas.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            ),
-    )?;
-    say(&format!(
-        "  next     symbolon rotation add PATH --database {} --every 30d",
+    let shown = Record::new()
+        .with("name", add.name.as_str())
+        .with("server", format!("{version} at {address}"))
+        .with("account", record.user)
+        .with("may_change", accounts)
+        .with(
+            "replicas",
+            record.replicas.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        );
+    let (shown, mut next) = plan.carry_out(&cluster.client, shown).await?;
+    settings.output.one(&shown)?;
+    if add.gateway.is_some() {
+        announce(&cluster, &add.name).await?;
+        retell(&cluster).await?;
+        next.push(format!(
+            "for accounts that end with their program: symbolon lease add {}/ROLE --like ACCOUNT",
+            add.name
+        ));
+    }
+    next.push(format!(
+        "for a password that changes: symbolon rotation add PATH --database {} --every 30d",
         add.name
     ));
+    say_next(&next);
     Ok(crate::DONE)
+}
+
+/// Writes the record in which a database's gateways enter themselves. One that runs already sees the change.
+async fn announce(cluster: &Cluster, name: &str) -> Result<(), Error> {
+    let path = path_of(name);
+    let (after, known): (_, Option<Gateways>) = records::find(cluster, &path).await.map_err(failed)?.unzip();
+    records::write(cluster, &path, &known.unwrap_or_default(), after)
+        .await
+        .map(drop)
+        .map_err(failed)
 }
 
 async fn write(cluster: &Cluster, path: &Path, record: &Database, after: Option<u64>) -> Result<(), Error> {
@@ -166,9 +216,9 @@ fn password(source: Option<&Source>, admin: &str) -> Result<Password, Error> {
 }
 
 async fn list(settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster(connect(settings).await?);
+    let cluster = Cluster::new(connect(settings).await?);
     let mut all = Vec::new();
-    for path in while_waiting("listing", tree::secrets(&cluster.0, DATABASES)).await? {
+    for path in while_waiting("listing", cluster.client.secrets_below(DATABASES)).await? {
         let name = path.as_str().trim_start_matches(DATABASES).trim_start_matches('/');
         // Removed records still show in their folder.
         if let Some((_, one)) = records::find::<_, Database>(&cluster, path.as_str())
@@ -187,9 +237,9 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     Ok(crate::DONE)
 }
 
-async fn remove(name: &str, settings: &Settings) -> Result<u8, Error> {
+async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&format!("{DATABASES}/{name}"))?;
-    let cluster = Cluster(connect(settings).await?);
+    let cluster = Cluster::new(connect_for_long(settings).await?);
     let database = records::database(&cluster, name).await.map_err(failed)?;
     if let Some((secret, _)) = all(&cluster)
         .await?
@@ -199,8 +249,19 @@ async fn remove(name: &str, settings: &Settings) -> Result<u8, Error> {
         let told = usage(format!("the login at {secret} rotates there"));
         return Err(told.next(format!("symbolon rotation remove {secret}")));
     }
-    cluster.0.destroy(path.as_str(), &[]).await?;
+    let plan = signed
+        .plan(
+            &cluster.client,
+            None,
+            |rights| rights.databases.retain(|other| other != name),
+            settings,
+        )
+        .await?;
+    wind_up(&cluster, name, &database).await?;
+    cluster.client.destroy(path.as_str(), &[]).await?;
+    let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
     say(&format!("{name} is removed; its account stays on the server"));
+    say_next(&next);
     say(&format!(
         "  next     let its admin lock {}; to drop it may take rights from the accounts that it made",
         database.user

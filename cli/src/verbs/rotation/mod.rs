@@ -2,32 +2,34 @@
 
 pub(crate) mod databases;
 mod install;
-pub(crate) mod overdue;
-mod records;
 
-use std::collections::BTreeMap;
 use std::path::{Path as FilePath, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use symbolon_client::MetadataChange;
+use symbolon_gateway::metrics::of_rotations;
+use symbolon_gateway::overdue::{LATE_MS, Sees};
+use symbolon_gateway::records::{Cluster, failed};
+use symbolon_gateway::rights::Rights;
+use symbolon_gateway::rotations::{self, Times, ended};
 use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{By, Failed, ROTATIONS, Rotation, change, database, find, rotation, rotation_path};
+use symbolon_rotation::records::{By, Rotation, change, database, rotation, rotation_path};
 use symbolon_rotation::turn::{Asked, Outcome, Step, Taken, add, add_program, run};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
-use crate::failure::{Error, local, show, usage};
-use crate::output::{Record, say};
+use crate::failure::{Error, show, usage};
+use crate::output::{Record, say, say_next};
 use crate::progress::while_waiting;
 use crate::session::{connect, connect_for_long, secret_path};
-use crate::settings::Settings;
+use crate::settings::{Readers, Settings, replace_file};
 use crate::times::{brief, parse_duration, time};
+use crate::verbs::gateway::rights::{self, Signed};
 use crate::verbs::run::restart::LEAKED;
-use crate::verbs::tree;
-use overdue::{LATE_MS, Overdue, restored_ms};
-use records::{Cluster, failed};
 
+/// The unit of `rotation install`.
+pub(super) const TIMER: &str = "symbolon-rotation.timer";
 /// More often, programs could not follow.
 const EVERY_MIN: Duration = Duration::from_secs(3600);
 
@@ -47,7 +49,7 @@ pub(crate) enum Rotations {
     List,
     /// Do what is due; with a path, change that password now
     #[command(
-        after_help = "Example:\n  symbolon rotation run                           # what a timer runs\n  \
+        after_help = "Example:\n  symbolon rotation run                           # what a gateway does each hour\n  \
                       symbolon rotation run prod/shop/db              # now\n  \
                       symbolon rotation run prod/shop/db --leaked     # now, and nobody keeps the old one"
     )]
@@ -69,9 +71,14 @@ pub(crate) enum Rotations {
     Remove {
         /// Secret
         path: String,
+        #[command(flatten)]
+        signed: Signed,
     },
     /// Write a systemd timer that runs `rotation run` each hour
-    #[command(after_help = "Example:\n  symbolon --identity rotator.identity rotation install")]
+    #[command(
+        hide = true,
+        after_help = "Example:\n  symbolon --identity rotator.identity rotation install"
+    )]
     Install {
         /// Let each run write metrics there, for Prometheus's node exporter
         #[arg(long, value_name = "FILE")]
@@ -87,7 +94,7 @@ pub(crate) struct Add {
     /// Its database, as `database add` calls it
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
-    /// A program in ~/.config/symbolon/rotation or /etc/symbolon/rotation, on the machine of the timer
+    /// A program in ~/.config/symbolon/rotation or /etc/symbolon/rotation, on the machine that runs it
     #[arg(long, value_name = "NAME")]
     program: Option<String>,
     /// The program makes the new value itself, and prints it
@@ -96,6 +103,11 @@ pub(crate) struct Add {
     /// Time between two changes, such as 30d
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     every: Duration,
+    /// The gateway that runs the program; a new one gets an invitation
+    #[arg(long, conflicts_with = "database", value_parser = rights::name, value_name = "NAME")]
+    gateway: Option<String>,
+    #[command(flatten)]
+    signed: Signed,
 }
 
 #[derive(Debug, Args)]
@@ -120,10 +132,10 @@ pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u
         },
         Rotations::Pause { path } => pause(path, true, settings).await,
         Rotations::Resume { path } => pause(path, false, settings).await,
-        Rotations::Remove { path } => remove(path, settings).await,
+        Rotations::Remove { path, signed } => remove(path, signed, settings).await,
         Rotations::Install { metrics } => {
             // What the timer will do, as this user.
-            all(&Cluster(connect(settings).await?)).await?;
+            all(&Cluster::new(connect(settings).await?)).await?;
             install::install(metrics.as_deref(), settings)
         }
     }
@@ -136,8 +148,31 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
         ));
     }
     let path = secret_path(&new.path)?;
-    let cluster = Cluster(connect(settings).await?);
-    let times = times_of(&cluster).await;
+    let cluster = Cluster::new(connect_for_long(settings).await?);
+    let assign = |rights: &mut Rights| {
+        let before = rights.rotations.remove(path.as_str());
+        let by = match (&new.database, &new.program) {
+            (Some(name), _) => rights.databases.get(name).cloned(),
+            (None, name) => {
+                let by = By::Program {
+                    name: name.clone().unwrap_or_default(),
+                    prints_value: new.prints_value,
+                };
+                Some(by.to_string())
+                    .filter(|by| before.as_ref() == Some(by) || new.gateway.as_deref() == Some(rights.name()))
+            }
+        };
+        rights.rotations.extend(by.map(|by| (path.to_string(), by)));
+    };
+    let plan = new
+        .signed
+        .plan(&cluster.client, new.gateway.as_deref(), assign, settings)
+        .await?;
+    let has_gateway = plan
+        .rights
+        .iter()
+        .any(|rights| rights.rotations.contains_key(path.as_str()));
+    let times = Times::of(&cluster.client).await;
     let now_ms = times.now_ms;
     let every_s = new.every.as_secs();
     let added = match (&new.database, &new.program) {
@@ -147,18 +182,27 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
             while_waiting("trying both accounts", adding).await
         }
         (None, name) => {
-            let name = (
-                name.as_deref().unwrap_or_default(),
-                new.prints_value,
-                &programs(settings),
-            );
+            let here = (!has_gateway).then(|| programs(settings));
+            let name = (name.as_deref().unwrap_or_default(), new.prints_value, here.as_ref());
             add_program(&cluster, path.as_str(), name, every_s, now_ms).await
         }
     };
     let added = added.map_err(failed)?;
     retell(&cluster).await?;
-    settings.output.one(&listed(path.as_str(), &added, times))?;
-    say("  next     symbolon rotation install   (a timer; or let cron or CI run: symbolon rotation run)");
+    let (record, mut next) = plan
+        .carry_out(&cluster.client, listed(path.as_str(), &added, times))
+        .await?;
+    settings.output.one(&record)?;
+    if has_gateway {
+        // Only now may its gateways see the record, and try it.
+        change(&cluster, path.as_str(), |_| {}).await.map_err(failed)?;
+    } else {
+        let verb = if new.database.is_some() { "database" } else { "rotation" };
+        next.push(format!(
+            "the same symbolon {verb} add with --gateway NAME; or let cron or CI run: symbolon rotation run"
+        ));
+    }
+    say_next(&next);
     Ok(crate::DONE)
 }
 
@@ -179,34 +223,12 @@ async fn logins(cluster: &Cluster) -> Result<Vec<Taken>, Error> {
 }
 
 /// Where this machine keeps programs that change secrets: beside the configuration files.
-fn programs(settings: &Settings) -> Programs {
+pub(super) fn programs(settings: &Settings) -> Programs {
     let files = [&settings.user_file, &PathBuf::from("/etc/symbolon/config.toml")];
     Programs {
         folders: files.iter().map(|file| file.with_file_name("rotation")).collect(),
         ..Programs::default()
     }
-}
-
-/// The cluster's time, and when it was restored.
-#[derive(Debug, Clone, Copy)]
-struct Times {
-    now_ms: u64,
-    restored_ms: u64,
-}
-
-impl Times {
-    /// Whether the server may have a newer password than the secret: the change is then made anew.
-    fn is_stale(self, rotation: &Rotation) -> bool {
-        !rotation.paused && rotation.since_ms < self.restored_ms
-    }
-}
-
-/// Rotations are due by one clock, whatever machine does them.
-async fn times_of(cluster: &Cluster) -> Times {
-    let restored_ms = restored_ms(&cluster.0.status().await);
-    // Log time may lag for a minute after a restore, and what changes now has changed since.
-    let now_ms = cluster.0.now_ms().max(restored_ms);
-    Times { now_ms, restored_ms }
 }
 
 fn listed(path: &str, rotation: &Rotation, times: Times) -> Record {
@@ -216,7 +238,7 @@ fn listed(path: &str, rotation: &Rotation, times: Times) -> Record {
         _ if times.is_stale(rotation) => "stale since the cluster was restored: symbolon rotation run".to_owned(),
         Some(why) => why.clone(),
         None if rotation.is_under_way() => "under way".to_owned(),
-        None if rotation.due_ms() + LATE_MS < now_ms => "overdue: nothing runs symbolon rotation run".to_owned(),
+        None if rotation.due_ms() + LATE_MS < now_ms => "overdue: no gateway or timer runs it".to_owned(),
         None => "ok".to_owned(),
     };
     let (by, accounts) = match &rotation.by {
@@ -232,45 +254,21 @@ fn listed(path: &str, rotation: &Rotation, times: Times) -> Record {
         .with("state", state)
 }
 
-/// Tells `symbolon status` what the records say by now, and returns them. Without the right to that, all else still works.
-async fn retell(cluster: &Cluster) -> Result<Vec<(Path, Rotation)>, Error> {
-    let all = all(cluster).await?;
-    let now = Overdue::of(&all);
-    let told = match Overdue::read(&cluster.0).await {
-        Ok(before) if before == now => Ok(()),
-        Ok(_) => now.write(&cluster.0).await,
-        Err(error) => Err(error),
-    };
-    if let Err(error) = told {
-        say(&format!(
-            "warning: symbolon status cannot show what is overdue: {}",
-            error.message
-        ));
-    }
-    Ok(all)
+fn tell(news: Result<String, Error>) {
+    news.map_or_else(|error| show(&error), |news| say(&news));
 }
 
-/// The secrets that rotate, and how. Removed records still show in their folder.
+async fn retell(cluster: &Cluster) -> Result<(), Error> {
+    rotations::retell(&cluster.client, Sees::All, &tell).await.map(drop)
+}
+
 async fn all(cluster: &Cluster) -> Result<Vec<(Path, Rotation)>, Error> {
-    let mut all = Vec::new();
-    for record in while_waiting("listing", tree::secrets(&cluster.0, ROTATIONS)).await? {
-        match find(cluster, record.as_str()).await {
-            Ok(Some((_, one))) => {
-                let path = record.as_str().trim_start_matches(ROTATIONS).trim_start_matches('/');
-                all.push((secret_path(path)?, one));
-            }
-            Ok(None) => {}
-            // One that a newer build has written does not hold up the others.
-            Err(Failed::Trouble(trouble)) => show(&records::told(trouble)),
-            Err(error) => return Err(failed(error)),
-        }
-    }
-    Ok(all)
+    while_waiting("listing", rotations::all(&cluster.client, &tell)).await
 }
 
 async fn list(settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster(connect_for_long(settings).await?);
-    let times = times_of(&cluster).await;
+    let cluster = Cluster::new(connect_for_long(settings).await?);
+    let times = Times::of(&cluster.client).await;
     let all = all(&cluster).await?;
     let records: Vec<Record> = all
         .iter()
@@ -284,11 +282,11 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster(connect_for_long(settings).await?);
+    let cluster = Cluster::checking(connect_for_long(settings).await?).await?;
     let asked = Asked {
         now: true,
         leaked,
-        now_ms: times_of(&cluster).await.now_ms,
+        now_ms: Times::of(&cluster.client).await.now_ms,
     };
     let tell = |step| {
         say(match step {
@@ -308,76 +306,26 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     }
     let done = run(&cluster, &programs(settings), path.as_str(), asked, &tell).await;
     retell(&cluster).await?;
-    ended(&path, &done.map_err(failed)?, asked.now_ms)
-}
-
-/// Notes which versions have leaked. Programs under `run --restart` then start anew at once, since their login works no more.
-async fn note_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
-    let latest = cluster.0.metadata(path.as_str()).await?.latest;
-    let mut change = MetadataChange::default();
-    change.set.insert(LEAKED.to_owned(), (latest + 1).to_string());
-    cluster.0.set_metadata(path.as_str(), &change).await.map(drop)
-}
-
-/// Says how it ended. A turn that waits is a failure for whoever asked for it now.
-fn ended(path: &Path, outcome: &Outcome, now_ms: u64) -> Result<u8, Error> {
-    match outcome {
-        Outcome::Turned(by) => say(&format!("{path}: {by} works now, with a new password")),
-        Outcome::Replaced => say(&format!("{path} has a new value")),
-        Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(*until_ms, now_ms))),
-        Outcome::Paused => say(&format!("{path}: paused")),
-        Outcome::Waits { account, sessions } => {
-            let told = local(format!(
-                "{path} waits: programs still use {account}, and would be cut off"
-            ));
-            let next = "restart them, so that they take up the present login; or, after a leak: --leaked";
-            return Err(sessions.iter().fold(told, Error::because).next(next));
-        }
+    match done.map_err(failed)? {
+        Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(until_ms, asked.now_ms))),
+        outcome => say(&ended(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
     }
     Ok(crate::DONE)
 }
 
-/// One that fails does not hold up the others.
+/// Notes which versions have leaked. Programs under `run --restart` then start anew at once, since their login works no more.
+async fn note_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
+    let latest = cluster.client.metadata(path.as_str()).await?.latest;
+    let mut change = MetadataChange::default();
+    change.set.insert(LEAKED.to_owned(), (latest + 1).to_string());
+    cluster.client.set_metadata(path.as_str(), &change).await.map(drop)
+}
+
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster(connect_for_long(settings).await?);
-    let times = times_of(&cluster).await;
-    // Databases that are not tried again: why, and whether that matters before a change is due.
-    let mut failing = BTreeMap::new();
-    for (path, one) in all(&cluster).await? {
-        let asked = Asked {
-            now: times.is_stale(&one),
-            leaked: false,
-            now_ms: times.now_ms,
-        };
-        let database = one.by.database().map(str::to_owned);
-        if let Some((why, matters)) = database.as_ref().and_then(|name| failing.get(name)) {
-            if *matters || one.is_under_way() || one.due_ms() <= asked.now_ms || asked.now {
-                let told = |rotation: &mut Rotation| rotation.held_up = Some(String::clone(why));
-                if let Err(error) = change(&cluster, path.as_str(), told).await {
-                    show(&failed(error).because(format!("this is {path}")));
-                }
-            }
-            continue;
-        }
-        let done = run(&cluster, &programs(settings), path.as_str(), asked, &|_| {}).await;
-        if let (Err(Failed::Trouble(trouble)), Some(name)) = (&done, database)
-            && (trouble.is_of_own_login() || trouble.is_of_absence())
-        {
-            failing.insert(name, (trouble.brief(), trouble.is_of_own_login()));
-        }
-        // What is not due is no news: cron sends a mail of each line.
-        let told = match done.map_err(failed) {
-            Ok(Outcome::NotDue(_) | Outcome::Paused) => Ok(crate::DONE),
-            Ok(outcome) => ended(&path, &outcome, asked.now_ms),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = told {
-            show(&error.because(format!("this is {path}")));
-        }
-    }
-    let all = retell(&cluster).await?;
+    let client = connect_for_long(settings).await?;
+    let all = rotations::run_due(&client, &programs(settings), Sees::All, &tell).await?;
     if let Some(file) = metrics {
-        overdue::write_metrics(file, &all, times.now_ms)?;
+        replace_file(file, of_rotations(&all, client.now_ms()).as_bytes(), Readers::All)?;
     }
     Ok(match all.iter().any(|(_, one)| !one.paused && one.held_up.is_some()) {
         true => Exit::Failure as u8,
@@ -387,7 +335,7 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
 
 async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster(connect(settings).await?);
+    let cluster = Cluster::new(connect(settings).await?);
     let set = |rotation: &mut Rotation| rotation.paused = paused;
     change(&cluster, path.as_str(), set).await.map_err(failed)?;
     retell(&cluster).await?;
@@ -395,9 +343,9 @@ async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Erro
     Ok(crate::DONE)
 }
 
-async fn remove(path: &str, settings: &Settings) -> Result<u8, Error> {
+async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster(connect(settings).await?);
+    let cluster = Cluster::new(connect(settings).await?);
     let (_, old) = rotation(&cluster, path.as_str()).await.map_err(failed)?;
     // Of all that is under way, only this could lock programs out.
     let prints_value = matches!(old.by, By::Program { prints_value: true, .. });
@@ -409,7 +357,16 @@ async fn remove(path: &str, settings: &Settings) -> Result<u8, Error> {
             "symbolon rotation run {path}; until that works: symbolon rotation pause {path}"
         )));
     }
-    cluster.0.destroy(&rotation_path(path.as_str()), &[]).await?;
+    let plan = signed
+        .plan(
+            &cluster.client,
+            None,
+            |rights| drop(rights.rotations.remove(path.as_str())),
+            settings,
+        )
+        .await?;
+    let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
+    cluster.client.destroy(&rotation_path(path.as_str()), &[]).await?;
     retell(&cluster).await?;
     match old.by {
         By::Database { accounts, .. } => say(&format!(
@@ -418,5 +375,6 @@ async fn remove(path: &str, settings: &Settings) -> Result<u8, Error> {
         )),
         By::Program { .. } => say(&format!("{path} keeps its value")),
     }
+    say_next(&next);
     Ok(crate::DONE)
 }

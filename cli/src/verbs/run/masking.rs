@@ -22,9 +22,13 @@ const CALLED: [&str; 11] = [
     "pin",
 ];
 
-/// Masks the secrets among these values, each with the variable and the path that it has.
-pub(super) fn masked(values: &[(&str, &Path, SecretBytes)], guard: &Guard) -> Masked {
-    let mut wanted: Vec<&[u8]> = Vec::new();
+/// Masks the secrets among these values, each with the variable and the path that it has, and these passwords.
+pub(super) fn masked<'a>(
+    values: &'a [(&str, &Path, SecretBytes)],
+    passwords: impl Iterator<Item = &'a [u8]>,
+    guard: &Guard,
+) -> Masked {
+    let mut wanted: Vec<&[u8]> = passwords.collect();
     for (name, path, value) in values {
         wanted.extend(secrets_in(name, path, value.expose()));
     }
@@ -95,6 +99,7 @@ mod tests {
             let path = Path::parse("prod/value").unwrap();
             let masked = Arc::new(masked(
                 &[(name, &path, SecretBytes::copy_from(value.as_bytes()))],
+                std::iter::empty(),
                 &Guard::new(&[]),
             ));
             String::from_utf8(masked.whole(text.as_bytes(), Mask::Short)).unwrap()

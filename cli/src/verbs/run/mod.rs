@@ -6,6 +6,7 @@ mod check;
 mod files;
 mod guard;
 mod hosts;
+mod lease;
 mod lock;
 pub(super) mod masking;
 mod out_of_reach;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use clap::Args;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use symbolon_client::Client;
+use symbolon_client::voucher::marked;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
@@ -43,6 +45,7 @@ use crate::verbs::secrets::list_beside;
 use bindings::{Binding, Named};
 use files::Files;
 use guard::Guard;
+use lease::Leases;
 use proxy::Key;
 pub(super) use restart::Ended;
 use restart::Watches;
@@ -57,6 +60,7 @@ use restart::Watches;
                         symbolon run --env STRIPE_KEY=prod/stripe/key -- ./invoice --month 11\n  \
                         symbolon run --env-from prod/app -- ./server       # prod/app/database_url becomes DATABASE_URL\n  \
                         symbolon run --env-from prod/app --restart 5m -- ./server      # takes up new passwords\n  \
+                        symbolon run --lease DB=main/orders -- ./report    # a database account for this run\n  \
                         symbolon run --file GOOGLE_APPLICATION_CREDENTIALS=prod/gcp.json -- terraform apply\n\n\
                         With --proxy the command has a placeholder. A proxy sets the real key on requests to the API's own\n\
                         hosts: openai, anthropic, google, github, aws, stripe and 30 more (docs/proxy.md), or yours. If a client\n\
@@ -109,6 +113,9 @@ struct Given {
     /// File of lines NAME=PATH and 'proxy API=PATH', which holds no value, so that a project can keep it
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// Database account that ends with the command, as a URL and as NAME_USER, NAME_PASSWORD… (repeatable)
+    #[arg(long = "lease", value_name = "NAME=DATABASE/ROLE")]
+    leases: Vec<lease::Asked>,
 }
 
 impl Run {
@@ -125,12 +132,14 @@ impl Run {
             files,
             env_from,
             env_file,
+            leases,
         } = &self.given;
         !(self.proxied.apis.is_empty()
             && env.is_empty()
             && files.is_empty()
             && env_from.is_empty()
-            && env_file.is_empty())
+            && env_file.is_empty()
+            && leases.is_empty())
     }
 }
 
@@ -175,13 +184,13 @@ pub(super) async fn run_with(
         .retain(|api| closer.iter().all(|closer| closer.name() != api.name()));
     let proxied = !(closer.is_empty() && named.apis.is_empty());
     let mut apart = apart(run, proxied || between.is_some(), settings)?;
-    let client = if proxied || run.restart.is_some() || between.is_some() {
+    let client = if proxied || run.restart.is_some() || between.is_some() || !run.given.leases.is_empty() {
         connect_for_long(settings).await?
     } else {
         connect(settings).await?
     };
 
-    let purpose = proxy::purpose(&run.purpose);
+    let purpose = marked(&run.purpose, "run --proxy");
     let mut keys = Vec::new();
     for (wanted, of_file) in closer
         .iter()
@@ -311,7 +320,10 @@ pub(super) async fn run_with(
         None => None,
     };
     let between = log.clone().and_then(|log| between.map(|between| between(log)));
-    let masked = (!run.no_mask).then(|| masking::masked(&values, &guard));
+    // Last of all, so that nothing fails between their beginning and the command's.
+    let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose).await?;
+    let (logins, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
+    let masked = (!run.no_mask).then(|| masking::masked(&values, leases.passwords(), &guard));
     let in_variables = values.len() - in_files.len();
     let variables = values.into_iter().take(in_variables);
     let command = child::run(&run.command, masked, apart.as_ref(), between, |command| {
@@ -322,16 +334,19 @@ pub(super) async fn run_with(
         for (name, _, value) in variables {
             command.env(name, OsString::from_vec(value.expose().to_vec()));
         }
-        command.envs(in_files);
+        command.envs(in_files).envs(logins);
         if let Some(proxy) = &proxy {
             command.envs(proxy.variables.iter().map(|(name, value)| (name, value)));
         }
     });
     let command = async {
-        tokio::select! {
+        let ended = tokio::select! {
             ended = restart::follow(command, watches) => ended,
             never = restart::tell(&client, watched) => match never {},
-        }
+            never = leases.keep(run.proxied.ask_every, lost) => match never {},
+        };
+        leases.end().await;
+        ended
     };
     let Some(proxy) = &proxy else {
         let ended = command.await?;

@@ -31,9 +31,6 @@ use crate::times::parse_duration;
 use crate::verbs::run::files::Files;
 use crate::verbs::run::guard::Guard;
 
-/// The purpose in the nodes' audit logs.
-const PURPOSE: &str = "run --proxy";
-
 /// `API=path/of/secret`, or `NAME=path/of/secret@host`.
 #[derive(Debug, Clone)]
 pub(super) struct Asked {
@@ -198,7 +195,7 @@ pub(super) struct Options {
     /// With --lock or --own-network, let other programs connect to this port of the command (repeatable)
     #[arg(long, value_name = "PORT", value_parser = port, requires = "network")]
     pub(super) serve: Vec<u16>,
-    /// Ask the nodes this often whether the keys may still be used
+    /// Ask the nodes this often whether keys and leases may still be used
     #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "TIME")]
     pub(super) ask_every: Duration,
     /// Keep the keys for this long while no node can be reached
@@ -283,14 +280,6 @@ impl Proxying {
                 names.join(" or ")
             ));
         }
-    }
-}
-
-/// The purpose that the nodes record when a key is read.
-pub(super) fn purpose(given: &str) -> String {
-    match given {
-        "" => PURPOSE.to_owned(),
-        given => format!("{PURPOSE}: {given}"),
     }
 }
 

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
-use symbolon_client::{Client, Error};
+use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_gateway::is_refusal;
 use symbolon_proxy::bound::Closed;
-use symbolon_wire::Code;
 use tokio::time::{sleep, timeout};
 
 use crate::child::tell;
@@ -99,9 +99,4 @@ impl std::fmt::Display for Moment {
         let text = show_ms(self.ms);
         write!(f, "{} UTC", text.get(11..16).unwrap_or(&text))
     }
-}
-
-/// Whether the nodes refused the key, and were not merely unreachable.
-fn is_refusal(error: &Error) -> bool {
-    matches!(error.code, Code::Denied | Code::UnknownKey | Code::NotFound)
 }

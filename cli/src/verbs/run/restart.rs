@@ -1,16 +1,19 @@
-//! `--restart`: the command starts anew once one of its values has a new version.
+//! `--restart`: the command starts anew once one of its values has a new version, or one of its leases is over.
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::os::unix::process::CommandExt;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{join_all, pending, select_all};
+use futures::future::{join_all, pending};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
 use symbolon_client::{ChangeKind, Client, Watch};
+use symbolon_gateway::roles::LEASES;
 use symbolon_wire::Code;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use crate::child::left::Below;
@@ -40,6 +43,7 @@ pub(super) struct Watches {
     client: Client,
     each: Vec<(String, Watch)>,
     within: Duration,
+    lost: (UnboundedSender<String>, UnboundedReceiver<String>),
 }
 
 impl Watches {
@@ -51,18 +55,27 @@ impl Watches {
             each.push((path, watch));
         }
         let client = client.clone();
-        Ok(Self { client, each, within })
+        Ok(Self {
+            client,
+            each,
+            within,
+            lost: unbounded_channel(),
+        })
+    }
+
+    /// Takes the path of each role whose lease is over.
+    pub(super) fn lost(&self) -> UnboundedSender<String> {
+        self.lost.0.clone()
     }
 
     /// Waits until one has a new version; returns its path.
     async fn changed(&mut self) -> String {
         let each = std::mem::take(&mut self.each);
-        let each = each.into_iter().map(|(path, watch)| Box::pin(new_version(path, watch)));
-        let each: Vec<Pin<Box<_>>> = each.collect();
-        if each.is_empty() {
-            return pending().await;
+        let mut each: FuturesUnordered<_> = each.into_iter().map(|(path, watch)| new_version(path, watch)).collect();
+        tokio::select! {
+            Some(path) = each.next() => path,
+            path = self.lost.1.recv() => path.unwrap_or_default(),
         }
-        select_all(each).await.0
     }
 }
 
@@ -158,7 +171,7 @@ pub(super) async fn follow(
         Ok(path) => tokio::select! {
             code = &mut command => code?,
             () = async {
-                let is_urgent = follows_a_leak(&client, &path).await;
+                let is_urgent = path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
                 if !is_urgent {
                     tokio::time::sleep(within.mul_f64(rand::random())).await;
                 }

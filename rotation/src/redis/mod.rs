@@ -1,5 +1,7 @@
 //! Redis 7 and later, and Valkey. Replicas have accounts of their own, so each gets what its primary has.
 
+mod leases;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::Trouble;
 use crate::address::Address;
+use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{LOCKED_FOR, LOOK_EVERY, Server, Setup, WITHIN, late, lines, locked, taken};
 
@@ -361,7 +364,7 @@ impl Setup for Redis {
         self.keep().await?;
         self.spread(&[name]).await?;
         let mut all = self.accounts().await?;
-        all.retain(|one, rules| one != name && rules.iter().any(|rule| rule.starts_with('#')));
+        all.retain(|one, rules| one != name && !is_lease(one) && rules.iter().any(|rule| rule.starts_with('#')));
         Ok(all.into_keys().collect())
     }
 
@@ -426,7 +429,7 @@ impl Redis {
     fn alike(&self, of_owner: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
         let (flags, rules): (Vec<_>, Vec<_>) = of_owner
             .iter()
-            .filter(|rule| !(rule.starts_with('#') || ["on", "off", "nopass"].contains(&rule.as_str())))
+            .filter(|rule| is_right(rule))
             .cloned()
             .partition(|rule| rule.contains("sanitize"));
         let mark = [
@@ -443,6 +446,11 @@ impl Redis {
             .chain(mark)
             .collect()
     }
+}
+
+/// Whether a rule says what an account may do, and not how it logs in.
+fn is_right(rule: &str) -> bool {
+    !(rule.starts_with('#') || ["on", "off", "nopass"].contains(&rule))
 }
 
 async fn open<S>(stream: S, user: &str, password: &Password) -> Result<MultiplexedConnection, RedisError>

@@ -5,17 +5,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex};
-use symbolon_crypto::Hash;
-use symbolon_member::lock;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The owner of a place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Who {
+pub enum Who {
     /// Clients at this address.
     Source(IpAddr),
     /// A registered key.
-    Key(Hash),
+    Key([u8; 32]),
     /// Another node.
     Node(u16),
 }
@@ -23,7 +21,7 @@ pub(crate) enum Who {
 impl Who {
     /// The source that an address counts as. IPv6 addresses count by network: the owner of one has all 2^64 of its
     /// network.
-    pub(crate) fn at(address: IpAddr) -> Self {
+    pub fn at(address: IpAddr) -> Self {
         Self::Source(match address.to_canonical() {
             IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & !u128::from(u64::MAX))),
             v4 => v4,
@@ -33,7 +31,7 @@ impl Who {
 
 /// The places; `T` is a handle that ends the guest in a place.
 #[derive(Debug)]
-pub(crate) struct Crowd<T>(Arc<Shared<T>>);
+pub struct Crowd<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T> {
@@ -52,7 +50,7 @@ struct Inside<T> {
 
 /// One place; dropping it frees the place.
 #[derive(Debug)]
-pub(crate) struct Admitted<T> {
+pub struct Admitted<T> {
     crowd: Arc<Shared<T>>,
     who: Who,
     number: u64,
@@ -60,7 +58,7 @@ pub(crate) struct Admitted<T> {
 
 impl<T> Crowd<T> {
     /// `all_max` places, at most `each_max` of them for one owner; both at least 1.
-    pub(crate) fn new(all_max: usize, each_max: usize) -> Self {
+    pub fn new(all_max: usize, each_max: usize) -> Self {
         let inside = Mutex::new(Inside {
             next: 0,
             all: 0,
@@ -74,12 +72,12 @@ impl<T> Crowd<T> {
     }
 
     /// The number of places taken.
-    pub(crate) fn len(&self) -> usize {
+    pub fn taken(&self) -> usize {
         lock(&self.0.inside).all
     }
 
     /// All guests.
-    pub(crate) fn all(&self) -> Vec<T>
+    pub fn all(&self) -> Vec<T>
     where
         T: Clone,
     {
@@ -89,7 +87,7 @@ impl<T> Crowd<T> {
 
     /// Lets one more guest in; returns the one that it displaces, which the caller must end.
     #[must_use]
-    pub(crate) fn enter(&self, who: Who, guest: T) -> (Admitted<T>, Option<T>) {
+    pub fn enter(&self, who: Who, guest: T) -> (Admitted<T>, Option<T>) {
         let mut inside = lock(&self.0.inside);
         let displaced = if inside.of.get(&who).map_or(0, BTreeMap::len) >= self.0.each_max {
             inside.dismiss(who)
@@ -105,6 +103,10 @@ impl<T> Crowd<T> {
         let crowd = Arc::clone(&self.0);
         (Admitted { crowd, who, number }, displaced)
     }
+}
+
+fn lock<T>(inside: &Mutex<T>) -> MutexGuard<'_, T> {
+    inside.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T> Inside<T> {
@@ -156,7 +158,7 @@ mod tests {
         let mut enter = |who, name: &'static str| {
             let (place, displaced) = crowd.enter(who, name);
             places.push(place);
-            assert!(crowd.len() <= 3);
+            assert!(crowd.taken() <= 3);
             displaced
         };
         assert_eq!(enter(at(1), "honest"), None);
@@ -198,9 +200,9 @@ mod tests {
         let (second, displaced) = crowd.enter(at(1), ());
         assert_eq!(displaced, Some(()));
         drop(first);
-        assert_eq!(crowd.len(), 1, "the first had lost its place to the second");
+        assert_eq!(crowd.taken(), 1, "the first had lost its place to the second");
         drop(second);
-        assert_eq!(crowd.len(), 0);
+        assert_eq!(crowd.taken(), 0);
         assert!(lock(&crowd.0.inside).of.is_empty(), "who is gone is forgotten");
     }
 

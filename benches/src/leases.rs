@@ -1,0 +1,95 @@
+//! Leases on a PostgreSQL server of this machine, through a real gateway: alone, and beside many live accounts.
+
+use crate::BenchError;
+use crate::load::Doer;
+use crate::rows::Bench;
+use crate::table::Table;
+use futures::{StreamExt as _, TryStreamExt as _};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::io;
+use std::net::TcpListener;
+use std::process::{Child, Command};
+use symbolon_client::{Client, Error};
+use symbolon_gateway::lease::Lease;
+use symbolon_gateway::roles::RoleName;
+
+/// Leases that begin at once.
+const IN_FLIGHT: usize = 16;
+
+/// Ends with the measurement.
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
+        let _ = self.0.wait();
+    }
+}
+
+pub(crate) async fn begin(client: &Client) -> Result<Lease, Error> {
+    let role = RoleName {
+        database: "main".to_owned(),
+        role: "orders".to_owned(),
+    };
+    Lease::begin(client, &role, "bench").await
+}
+
+impl Bench<'_> {
+    pub(crate) async fn leases(&mut self) -> Result<(), BenchError> {
+        let (data, home) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let postgres = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/postgres");
+        let _server = Server(Command::new(postgres).arg(data.path()).arg(port.to_string()).spawn()?);
+        let (endpoint, operator) = (
+            self.cluster.endpoint().to_owned(),
+            self.cluster.paths().identity("op-1"),
+        );
+        let program = std::env::current_exe()?.with_file_name("symbolon");
+        let shell = |line: &str| {
+            let mut command = Command::new("bash");
+            command.args(["-euc", line]).arg(&program).current_dir(home.path());
+            command
+                .env("HOME", home.path())
+                .env("XDG_CONFIG_HOME", home.path())
+                .env("SYMBOLON_ENDPOINT", &endpoint)
+                .env("SYMBOLON_IDENTITY", &operator);
+            command
+                .env("ADMIN", format!("postgres://admin@127.0.0.1:{port}/shop"))
+                .env("PGPASSWORD", "admin");
+            command
+        };
+        let run = |line: &str| match shell(line).output()? {
+            output if output.status.success() => Ok(()),
+            output => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
+        };
+        run(
+            r#"for _ in $(seq 100); do psql "$ADMIN" -c '' 2>/dev/null && break; sleep 0.2; done
+               echo admin | "$0" database add main "$ADMIN" - --gateway gw-1 --field invitation | "$0" join --out gw-1
+               "$0" lease add main/orders --like shop --for 1h --yes"#,
+        )?;
+        let _gateway = Server(shell(r#"exec "$0" --identity gw-1 gateway --listen 127.0.0.1:0"#).spawn()?);
+        begin(&self.client).await?.end().await?;
+
+        let mut table = Table::new();
+        for beside in [0, self.cli.accounts] {
+            eprintln!("making {beside} live accounts …");
+            let client = &self.client;
+            let live = async |_| begin(client).await?.renew().await.map(drop);
+            futures::stream::iter(0..beside)
+                .map(Ok)
+                .try_for_each_concurrent(IN_FLIGHT, live)
+                .await?;
+            for in_flight in [1, IN_FLIGHT] {
+                let (name, doers) = (
+                    format!("lease made and ended, beside {beside}"),
+                    vec![Doer::Lease(self.client.clone())],
+                );
+                self.row(&mut table, &name, in_flight, doers).await?;
+            }
+        }
+        table.print();
+        Ok(())
+    }
+}

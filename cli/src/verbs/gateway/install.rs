@@ -1,0 +1,147 @@
+//! `gateway install`: joins, writes a unit, starts it, and waits until programs would reach it.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use symbolon_client::{Endpoint, Identity, Invitation};
+use symbolon_gateway::ask::served_by;
+use symbolon_gateway::roles::Contact;
+
+use super::rights::GATEWAYS;
+use super::{Place, listen};
+use crate::agree;
+use crate::failure::{Error, usage};
+use crate::output::say;
+use crate::progress::while_waiting;
+use crate::session::{endpoint, identity};
+use crate::settings::Settings;
+use crate::systemd::{Systemd, absolute};
+use crate::text::shell_words;
+use crate::verbs::join;
+use crate::verbs::rotation::TIMER;
+
+const UNIT: &str = "symbolon-gateway.service";
+
+#[derive(Debug, Args)]
+pub(super) struct Install {
+    #[command(flatten)]
+    place: Place,
+    /// Make it a service of this user, also as root
+    #[arg(long)]
+    user: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Who the gateway is.
+enum Who {
+    Joined(PathBuf),
+    Invited(Box<Invitation>),
+}
+
+fn who(settings: &Settings) -> Result<(Endpoint, Who), Error> {
+    let is_gateway = |name: &str| name.rsplit('/').nth(1) == Some(GATEWAYS);
+    if let Some(file) = settings
+        .identity
+        .as_ref()
+        .filter(|_| identity(settings).is_ok_and(|own| is_gateway(own.name())))
+    {
+        return Ok((endpoint(settings)?, Who::Joined(file.clone())));
+    }
+    let next = "an operator makes one: symbolon database add … --gateway NAME";
+    let invitation = Invitation::parse(&join::read().map_err(|error| error.next(next))?)?;
+    if !is_gateway(invitation.name()) {
+        return Err(usage(format!(
+            "this invitation is for {}, which is no gateway",
+            invitation.name()
+        ))
+        .next(next));
+    }
+    let (cluster, file) = (invitation.endpoint().clone(), join::usual_file(&invitation, settings));
+    Ok(
+        match Identity::load(&file).is_ok_and(|own| own.principal() == invitation.principal()) {
+            true => (cluster, Who::Joined(file)),
+            false => (cluster, Who::Invited(Box::new(invitation))),
+        },
+    )
+}
+
+pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, Error> {
+    let (cluster, who) = who(settings)?;
+    let socket = asked.place.socket(&cluster)?;
+    let place = asked.place.told(socket, &cluster)?;
+    let systemd = Systemd::new(asked.user)?;
+    let (unit, runs) = (systemd.path(UNIT), systemd.runs());
+    // Otherwise the gateway itself may listen there.
+    if !unit.exists() {
+        listen(socket).await?;
+    }
+    if runs && !asked.yes {
+        agree::to(&format!("Write {}, and start it?", unit.display()))?;
+    }
+    let file = match who {
+        Who::Joined(file) => file,
+        Who::Invited(invitation) => join::accept(&invitation, None, settings).await?.file,
+    };
+    let own = Identity::load(&file)?;
+    let contact = Contact::of(&own, &place);
+    let mut verb = vec!["gateway".to_owned()];
+    verb.extend(
+        asked
+            .place
+            .address
+            .iter()
+            .flat_map(|_| ["--address".to_owned(), place.clone()]),
+    );
+    verb.extend(
+        asked
+            .place
+            .listen
+            .iter()
+            .flat_map(|listen| ["--listen".to_owned(), listen.to_string()]),
+    );
+    if !runs {
+        let (name, verb) = (&contact.name, shell_words(&verb));
+        say(&format!(
+            "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {verb}"
+        ));
+        return Ok(crate::DONE);
+    }
+    let mut words = vec![
+        "--identity".to_owned(),
+        absolute(&file)?,
+        "--endpoint".to_owned(),
+        cluster.to_string(),
+    ];
+    // Programs that change secrets lie beside it.
+    if settings.user_file.exists() {
+        words.extend(["--config".to_owned(), absolute(&settings.user_file)?]);
+    }
+    words.extend(verb);
+    let answers = async {
+        let begun = Instant::now();
+        loop {
+            match served_by(&own, &contact).await {
+                Err(_) if begun.elapsed() < settings.timeout => tokio::time::sleep(Duration::from_millis(200)).await,
+                answer => return answer,
+            }
+        }
+    };
+    let about = "Make database accounts for one run, and change passwords that are due";
+    let served = while_waiting("starting", systemd.start(UNIT, about, &words, answers)).await?;
+    let served = if served.is_empty() {
+        "no database".to_owned()
+    } else {
+        served.join(", ")
+    };
+    say(&format!("{} serves {served} at {}", contact.name, contact.url));
+    if systemd.path(TIMER).exists() {
+        say(&format!(
+            "  next     once gateways have all its rotations: {} disable --now {TIMER}",
+            systemd.command()
+        ));
+    }
+    Ok(crate::DONE)
+}

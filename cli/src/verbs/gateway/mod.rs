@@ -1,0 +1,128 @@
+//! `gateway`: the daemon near databases, which makes accounts for one run and changes passwords that are due.
+
+mod install;
+pub(super) mod rights;
+
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+
+use clap::{Args, Subcommand};
+use symbolon_client::Endpoint;
+use symbolon_gateway::daemon::serve;
+use symbolon_gateway::limits::PORT;
+use symbolon_wire::Code;
+use tokio::net::TcpListener;
+use url::Url;
+
+use super::rotation::programs;
+use crate::failure::{Error, local, usage};
+use crate::output::{printable, say};
+use crate::session::{connect_for_long, endpoint};
+use crate::settings::Settings;
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Example:\n  sudo symbolon gateway install       # joins with an invitation, and starts a service\n  \
+                  symbolon gateway                    # serves until it is ended, after symbolon join\n\n\
+                  An operator makes the invitation: symbolon database add … --gateway gw-1"
+)]
+pub(crate) struct Gateway {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Join with an invitation, and run the gateway as a service
+    #[command(after_help = "Example:\n  sudo symbolon gateway install\n  \
+                            sudo symbolon gateway install --address gw-1.acme.example --yes <invitation.txt\n\n\
+                            Run it again to change the address: a machine that has joined needs no invitation.")]
+    Install(install::Install),
+}
+
+/// Where a gateway is.
+#[derive(Debug, Args)]
+struct Place {
+    /// Where programs reach it; this machine's address towards the cluster if left out
+    #[arg(long, value_parser = address, value_name = "HOST[:PORT]")]
+    address: Option<(String, Option<u16>)>,
+    /// Where it listens; on port 8200, or that of --address, if left out
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+}
+
+fn address(text: &str) -> Result<(String, Option<u16>), &'static str> {
+    let bare = text.trim_start_matches("https://").trim_end_matches('/');
+    let url = Url::parse(&format!("gateway://{bare}"))
+        .ok()
+        .filter(|_| !bare.contains(['/', '@', '?', '#']));
+    let found = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port())));
+    found.ok_or("write HOST or HOST:PORT, such as gw-1.acme.example:8200")
+}
+
+impl Place {
+    /// Where to listen.
+    fn socket(&self, cluster: &Endpoint) -> Result<SocketAddr, Error> {
+        Ok(match (self.listen, &self.address) {
+            (Some(listen), _) => listen,
+            (None, Some((host, port))) if host.starts_with('[') => ([0_u16; 8], port.unwrap_or(PORT)).into(),
+            (None, Some((_, port))) => (Ipv4Addr::UNSPECIFIED, port.unwrap_or(PORT)).into(),
+            (None, None) => towards(cluster, PORT)?,
+        })
+    }
+
+    /// `HOST:PORT` for programs, of a gateway that listens there.
+    fn told(&self, socket: SocketAddr, cluster: &Endpoint) -> Result<String, Error> {
+        Ok(match &self.address {
+            Some((host, port)) => format!("{host}:{}", port.unwrap_or(socket.port())),
+            None if socket.ip().is_unspecified() => towards(cluster, socket.port())?.to_string(),
+            None => socket.to_string(),
+        })
+    }
+}
+
+/// The address with which this machine reaches the cluster. The kernel tells it without sending anything.
+fn towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Error> {
+    let own = |node: SocketAddr| {
+        let socket = UdpSocket::bind(if node.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+        socket.connect(node).ok()?;
+        Some(SocketAddr::new(socket.local_addr().ok()?.ip(), port))
+    };
+    let mut nodes = cluster
+        .hosts()
+        .iter()
+        .filter_map(|host| host.to_socket_addrs().ok())
+        .flatten();
+    nodes.find_map(own).ok_or_else(|| {
+        usage("this machine has no way to the cluster, so its own address is unknown").next("--address HOST")
+    })
+}
+
+async fn listen(socket: SocketAddr) -> Result<TcpListener, Error> {
+    TcpListener::bind(socket).await.map_err(|error| {
+        let other = SocketAddr::new(socket.ip(), socket.port().wrapping_add(1));
+        local(format!("the gateway cannot listen on {socket}: {error}"))
+            .next(format!("choose another place: --listen {other}"))
+    })
+}
+
+pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8, Error> {
+    if let Some(Verb::Install(asked)) = &gateway.verb {
+        return install::install(asked, settings).await;
+    }
+    let (cluster, client) = (endpoint(settings)?, connect_for_long(settings).await?);
+    let listener = listen(gateway.place.socket(&cluster)?).await?;
+    let socket = listener.local_addr().map_err(|error| local(error.to_string()))?;
+    let place = gateway.place.told(socket, &cluster)?;
+    let Err(error) = serve(client, listener, &place, &programs(settings), |line| {
+        say(&printable(line))
+    })
+    .await;
+    Err(match error.code {
+        Code::Denied => error
+            .next("an operator gives a gateway its identity and its rights: symbolon database add … --gateway NAME"),
+        _ => error,
+    })
+}

@@ -1,0 +1,190 @@
+//! Keeps the policies of gateways in step with their databases and rotations, and invites new gateways.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use symbolon_client::{Client, Invitation};
+use symbolon_gateway::overdue;
+use symbolon_gateway::rights::{MADE_BY, Rights};
+use symbolon_wire::Code;
+use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::operators::Operators;
+use symbolon_wire::path::Path;
+use symbolon_wire::v1;
+
+use crate::failure::{Error, usage};
+use crate::output::{Record, say};
+use crate::progress::while_waiting;
+use crate::session::endpoint;
+use crate::settings::Settings;
+use crate::times::ms;
+use crate::verbs::join::invitation;
+use crate::verbs::made_policies::Made;
+use crate::verbs::saving::{Saving, deliver};
+
+/// The part of a gateway's SPIFFE ID before its name.
+pub(super) const GATEWAYS: &str = "gateway";
+const JOINS_WITHIN: Duration = Duration::from_secs(3_600);
+const REGISTERED_FOR: Duration = Duration::from_secs(365 * 86_400);
+
+/// Where changed policies go.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "If the policy of a gateway changes")]
+pub(crate) struct Signed {
+    /// Folder with your team's policies
+    #[arg(long, default_value = "policies", value_name = "FOLDER")]
+    policies: PathBuf,
+    #[command(flatten)]
+    saving: Saving,
+}
+
+/// The name of a gateway on the command line.
+pub(in crate::verbs) fn name(text: &str) -> Result<String, String> {
+    match Path::parse(text) {
+        Ok(_) if !text.contains('/') => Ok(text.to_owned()),
+        _ => Err("a gateway's name has small letters, digits, - and _, such as gw-1".to_owned()),
+    }
+}
+
+/// Changes that are checked, and not made yet.
+pub(in crate::verbs) struct Plan<'a> {
+    signed: &'a Signed,
+    /// All gateways, as they will be.
+    pub(in crate::verbs) rights: Vec<Rights>,
+    change: Option<(Operators, Option<Made>, Option<Invitation>)>,
+}
+
+impl Signed {
+    /// Applies `change` to the rights of each gateway. The one that is `named` is invited, if it is new.
+    pub(in crate::verbs) async fn plan(
+        &self,
+        client: &Client,
+        named: Option<&str>,
+        change: impl Fn(&mut Rights),
+        settings: &Settings,
+    ) -> Result<Plan<'_>, Error> {
+        let current = match while_waiting("asking for the policies", client.policies()).await {
+            // Only operators look after gateways.
+            Err(error) if error.code == Code::Denied && named.is_none() => v1::PoliciesReply::default(),
+            current => current?,
+        };
+        let before: Vec<Rights> = current.sources.iter().filter_map(Rights::of).collect();
+        let (mut rights, mut invited) = (before.clone(), None);
+        if let Some(name) = named {
+            let gateway = match before.iter().find(|known| known.name() == name) {
+                Some(known) => known.gateway.clone(),
+                None => {
+                    let domain = client.identity().name().split('/').nth(2).unwrap_or_default();
+                    let gateway = format!("spiffe://{domain}/{GATEWAYS}/{name}");
+                    rights.push(Rights {
+                        gateway: gateway.clone(),
+                        ..Rights::default()
+                    });
+                    gateway
+                }
+            };
+            if !is_registered(client, &gateway).await? {
+                invited = Some(Invitation::new(endpoint(settings)?, &gateway, &mut rand::rng())?);
+            }
+        }
+        rights.iter_mut().for_each(change);
+        let changed = rights.iter().filter(|one| !before.contains(one));
+        let files: Vec<_> = changed
+            .map(|one| (format!("gateway-{}.cedar", one.name()), one.policy()))
+            .collect();
+        let made = (!files.is_empty())
+            .then(|| Made::new(&self.policies, current, files))
+            .transpose()?;
+        if made.is_none() && invited.is_none() {
+            return Ok(Plan {
+                signed: self,
+                rights,
+                change: None,
+            });
+        }
+        let operators = while_waiting("asking for the operators", client.operators()).await?;
+        if let Some(made) = &made {
+            made.may_write(MADE_BY)?;
+            self.saving.check(operators.policy_signatures)?;
+        }
+        if invited.is_some() {
+            self.saving.beside("invitation").check(operators.identity_signatures)?;
+        }
+        Ok(Plan {
+            signed: self,
+            rights,
+            change: Some((operators, made, invited)),
+        })
+    }
+}
+
+async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
+    let all = while_waiting("asking for principals", client.principals())
+        .await?
+        .principals;
+    let Some(known) = all.iter().find(|one| one.name == gateway) else {
+        return Ok(false);
+    };
+    let anew = format!("symbolon agent remove {gateway}, and run this command again");
+    match known.invited_until_ms {
+        _ if known.kind != PrincipalKind::Gateway as u32 => {
+            return Err(usage(format!("{gateway} is registered, and is no gateway")).next("choose another name"));
+        }
+        0 => {}
+        until_ms if until_ms > client.now_ms() => say(&format!(
+            "note: {gateway} has not used its invitation yet. For another one: {anew}"
+        )),
+        _ => return Err(usage(format!("the invitation of {gateway} has ended unused")).next(anew)),
+    }
+    Ok(true)
+}
+
+impl Plan<'_> {
+    /// Submits or saves the changes, and adds them to a command's result. Also returns the next steps.
+    pub(in crate::verbs) async fn carry_out(
+        self,
+        client: &Client,
+        mut record: Record,
+    ) -> Result<(Record, Vec<String>), Error> {
+        let mut next = Vec::new();
+        let Some((operators, made, invited)) = self.change else {
+            return Ok((record, next));
+        };
+        let saving = &self.signed.saving;
+        overdue::prepare(client).await?;
+        if let Some(made) = made {
+            record = record.with("policy", made.paths());
+            next.push(made.next());
+            made.put_in_force(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
+                .await?;
+        }
+        if let Some(invited) = invited {
+            let (saving, needed) = (saving.beside("invitation"), operators.identity_signatures);
+            let (signing, when) = match saving.is_saved() {
+                true => (saving.within(needed)?, "once the commands are submitted"),
+                false => (Duration::ZERO, "within an hour"),
+            };
+            let now_ms = client.ask_the_time().await;
+            let register = v1::RegisterPrincipal {
+                kind: PrincipalKind::Gateway as u32,
+                owner: client.identity().name().to_owned(),
+                purpose: "leases and rotations".to_owned(),
+                expires_ms: now_ms + ms(REGISTERED_FOR),
+                ..v1::RegisterPrincipal::default()
+            };
+            deliver(
+                client,
+                invitation(client, &invited, register, now_ms + ms(signing + JOINS_WITHIN)),
+                needed,
+                &saving,
+            )
+            .await?;
+            record = record.with("invitation", invited.to_text().as_str());
+            next.push(format!(
+                "on the gateway's machine, {when}: sudo symbolon gateway install"
+            ));
+        }
+        Ok((record, next))
+    }
+}

@@ -1,0 +1,363 @@
+//! `lease add|roles|remove|list|revoke`: database accounts that exist only while a program runs.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures::future::join_all;
+use symbolon_client::Client;
+use symbolon_gateway::limits::{TERM_S_MAX, TERM_S_MIN};
+use symbolon_gateway::operate::{self, Listed};
+use symbolon_gateway::records::{Cluster, failed, told};
+use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, path_of};
+use symbolon_rotation::lease::{Holder, Id, Lender, New};
+use symbolon_rotation::password::Password;
+use symbolon_rotation::records::{self, Database, database, find};
+use symbolon_wire::Code;
+use symbolon_wire::ids::PrincipalKind;
+
+use super::access::readers;
+use crate::agree;
+use crate::failure::{Error, show, usage};
+use crate::output::{Record, counted, printable, say};
+use crate::progress::while_waiting;
+use crate::session::connect_for_long;
+use crate::settings::Settings;
+use crate::times::parse_duration;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Leases {
+    /// Make a role, whose leases get the rights of an account; or change it
+    #[command(after_help = "Example:\n  symbolon lease add main/orders --like orders\n  \
+                            symbolon allow billing-bot --read leases/main/orders --expires 90d\n  \
+                            symbolon run --lease DB=main/orders -- ./report\n\n\
+                            The database needs a gateway: symbolon database add main … --gateway gw-1")]
+    Add(Add),
+    /// List roles, with their gateways
+    #[command(after_help = "Example:\n  symbolon lease roles")]
+    Roles,
+    /// Remove a role, and end its leases
+    #[command(after_help = "Example:\n  symbolon lease remove main/orders")]
+    Remove {
+        /// Database and role
+        #[arg(value_name = "DATABASE/ROLE")]
+        role: RoleName,
+    },
+    /// List leases, and accounts that cannot be dropped
+    #[command(after_help = "Example:\n  symbolon lease list\n  symbolon lease list main --all")]
+    List {
+        /// Only those of this database
+        database: Option<String>,
+        /// Also those that have ended in the last minutes
+        #[arg(long)]
+        all: bool,
+    },
+    /// End a lease now, with its sessions
+    #[command(
+        after_help = "Example:\n  symbolon lease revoke k3v7xw2mqa\n  symbolon lease revoke main/orders      # all of this role\n\n\
+                            Its holder may get a new one, until: symbolon agent suspend"
+    )]
+    Revoke {
+        /// Lease, the name of its account, or DATABASE/ROLE
+        lease: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    /// Database, as `database add` calls it, and a name for the role
+    #[arg(value_name = "DATABASE/ROLE")]
+    role: RoleName,
+    /// Account on the server whose rights leases get
+    #[arg(long, value_name = "ACCOUNT")]
+    like: String,
+    /// How long an account lasts after each renewal, from 30s to 24h
+    #[arg(long = "for", value_parser = parse_duration, default_value = "15m", value_name = "TIME")]
+    term: Duration,
+    /// Do not ask, also if policies let others than operators use it at once
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Error> {
+    let cluster = Cluster::new(connect_for_long(settings).await?);
+    match verb {
+        Leases::Add(new) => add(&cluster, new).await,
+        Leases::Roles => {
+            let shown = |(name, role): (RoleName, Role)| {
+                let gateways = role.gateways.iter().map(|one| format!("{} at {}", one.name, one.url));
+                Record::new()
+                    .with("role", name.to_string())
+                    .with("like", role.like)
+                    .with("for", span(role.for_s))
+                    .with("gateways", Vec::from_iter(gateways))
+            };
+            let all: Vec<Record> = roles(&cluster, LEASES).await?.into_iter().map(shown).collect();
+            settings.output.list(&all, "no role yet: symbolon lease add")
+        }
+        Leases::Remove { role } => remove(&cluster, role).await,
+        Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
+        Leases::Revoke { lease } => revoke(&cluster.client, lease).await,
+    }?;
+    Ok(crate::DONE)
+}
+
+async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
+    let (name, path, for_s) = (&new.role, new.role.path(), new.term.as_secs());
+    if !(TERM_S_MIN..=TERM_S_MAX).contains(&for_s) {
+        return Err(usage("--for is between 30s and 24h").because("a program renews its lease for as long as it runs"));
+    }
+    let record = database(cluster, &name.database).await.map_err(failed)?;
+    let gateways = find::<_, Gateways>(cluster, &path_of(&name.database))
+        .await
+        .map_err(failed)?;
+    let (_, Gateways { gateways, .. }) = gateways.ok_or_else(|| no_gateway(&name.database))?;
+    if let Some(warning) = while_waiting("trying an account", try_out(&cluster.client, new, &record)).await? {
+        say(&format!("warning: {}", printable(&warning)));
+    }
+    // Policies that were written for other secrets may cover this one.
+    let mut users = readers(&cluster.client, &path).await?;
+    users.retain(|(kind, _)| *kind != Some(PrincipalKind::Gateway));
+    if !users.is_empty() {
+        let names: Vec<&str> = users.iter().take(20).map(|(_, told)| told.as_str()).collect();
+        let more = if users.len() > names.len() {
+            format!("\n  and more: symbolon access --path {path}")
+        } else {
+            String::new()
+        };
+        say(&format!("these may use it at once:\n  {}{more}", names.join("\n  ")));
+    }
+    if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
+        agree::to("Make it?")?;
+    }
+    let role = Role {
+        like: new.like.clone(),
+        for_s,
+        address: record.address,
+        gateways,
+    };
+    records::write(cluster, &path, &role, None).await.map_err(failed)?;
+    say(&format!(
+        "{name}: accounts with the rights of {}, for {} after each renewal",
+        new.like,
+        span(for_s)
+    ));
+    if role.gateways.is_empty() {
+        say("warning: no gateway serves it yet. On its machine: sudo symbolon gateway install");
+    }
+    say(&format!("  next     symbolon allow WHO --read {path} --expires 90d"));
+    Ok(())
+}
+
+async fn try_out(client: &Client, asked: &Add, record: &Database) -> Result<Option<String>, Error> {
+    let mut lender = Lender::log_in(&asked.role.database, record, &record.address)
+        .await
+        .map_err(told)?;
+    let new = New {
+        id: &Id::random(),
+        holder: &Holder {
+            principal: client.identity().principal().to_string(),
+            key: String::new(),
+            role: asked.role.role.clone(),
+            name: "lease-add".to_owned(),
+        },
+        like: &asked.like,
+        password: &Password::random(),
+        term_s: TERM_S_MIN,
+        now_s: client.ask_the_time().await / 1000,
+    };
+    lender.try_out(&new).await.map_err(told)
+}
+
+fn no_gateway(database: &str) -> Error {
+    Error::new(
+        Code::NotFound,
+        format!("no gateway has a database {}", printable(database)),
+    )
+    .next("symbolon database add NAME URL --gateway gw-1")
+}
+
+/// The roles below a folder.
+async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
+    let mut all = Vec::new();
+    for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {
+        if let Some(name) = path
+            .as_str()
+            .parse::<RoleName>()
+            .ok()
+            .filter(|name| name.path() == path.as_str())
+        {
+            all.extend(
+                find(cluster, path.as_str())
+                    .await
+                    .map_err(failed)?
+                    .map(|(_, role)| (name, role)),
+            );
+        }
+    }
+    Ok(all)
+}
+
+async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
+    if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
+        return Err(Error::new(Code::NotFound, format!("there is no role {role}")).next("symbolon lease roles"));
+    }
+    cluster.client.destroy(&role.path(), &[]).await?;
+    say(&format!("{role} is removed"));
+    if let Err(error) = revoke(&cluster.client, &role.to_string()).await {
+        say(&format!(
+            "warning: its leases end only with their terms: {}",
+            printable(&error.in_one_line())
+        ));
+    }
+    Ok(())
+}
+
+/// Before a database is forgotten: nobody would drop its last accounts afterwards.
+pub(super) async fn wind_up(cluster: &Cluster, name: &str, record: &Database) -> Result<(), Error> {
+    let path = path_of(name);
+    match find::<_, Gateways>(cluster, &path).await.map_err(failed) {
+        Ok(Some(_)) => {}
+        // The caller looks after rotations alone, or the secret there is about something else.
+        Err(error) if matches!(error.code, Code::Denied | Code::Local) => return Ok(()),
+        nothing => return nothing.map(drop),
+    }
+    if let Some((role, _)) = roles(cluster, &path).await?.first() {
+        return Err(
+            usage(format!("programs lease accounts there as {role}")).next(format!("symbolon lease remove {role}"))
+        );
+    }
+    let dropping = async {
+        let mut lender = Lender::log_in(name, record, &record.address).await?;
+        for account in lender.list().await? {
+            lender.end(&account.id, None).await?;
+            lender.remove(&account.id, 0).await?;
+        }
+        lender.mirror().await
+    };
+    match while_waiting("dropping the last accounts", dropping).await {
+        Err(trouble) if trouble.is_of_absence() || trouble.is_of_own_login() => {
+            say(&format!(
+                "warning: accounts whose names begin with {}_ may stay: {}",
+                record.user,
+                printable(&trouble.brief())
+            ));
+        }
+        done => done.map_err(told)?,
+    }
+    cluster.client.destroy(&path, &[]).await.map(drop)
+}
+
+/// The leases of one database or of all, each with its database; and the last failure, after showing the others.
+async fn found(client: &Client, database: Option<&str>) -> Result<(Vec<(String, Listed)>, Result<(), Error>), Error> {
+    let names: Vec<String> = match database {
+        Some(name) => vec![name.to_owned()],
+        None => {
+            let all = while_waiting("listing", client.secrets_below(LEASES)).await?;
+            all.iter()
+                .map(|path| path.split())
+                .filter(|(folder, _)| *folder == LEASES)
+                .map(|(_, name)| name.to_owned())
+                .collect()
+        }
+    };
+    let answers = while_waiting(
+        "asking the gateways",
+        join_all(names.iter().map(|name| operate::list(client, name))),
+    )
+    .await;
+    let (mut all, mut failures) = (Vec::new(), Vec::new());
+    for (name, answer) in names.into_iter().zip(answers) {
+        match answer {
+            Ok(listing) => {
+                if let Some(why) = listing.trouble {
+                    say(&format!(
+                        "warning: leases of {name} are shown as last seen: {}",
+                        printable(&why)
+                    ));
+                }
+                all.extend(listing.leases.into_iter().map(|lease| (name.clone(), lease)));
+            }
+            // Removed records still show in their folder.
+            Err(error) if error.code == Code::NotFound => failures.extend(database.map(no_gateway)),
+            Err(error) => failures.push(error.because(format!("this is the database {name}"))),
+        }
+    }
+    let last = failures.pop().map_or(Ok(()), Err);
+    failures.iter().for_each(show);
+    all.sort_by_cached_key(|(name, lease)| (name.clone(), lease.role.clone(), lease.holder.clone(), lease.id.clone()));
+    Ok((all, last))
+}
+
+async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Settings) -> Result<(), Error> {
+    let (mut leases, whole) = found(client, database).await?;
+    leases.retain(|(_, lease)| all || lease.left_s > 0 || lease.sessions > 0 || lease.stuck.is_some());
+    let shown = |(database, lease): (String, Listed)| {
+        let sessions = counted(lease.sessions, "session", "sessions");
+        let state = match (&lease.stuck, lease.left_s, lease.sessions) {
+            (Some(why), 0, _) => format!("over, not dropped: {why}"),
+            (Some(why), ..) => format!("not shut out: {why}"),
+            (None, 0, 0) => "over".to_owned(),
+            (None, 0, _) => format!("over, {sessions}"),
+            (None, left_s, _) => format!("ends in {}, {sessions}", span(left_s)),
+        };
+        let record = Record::new()
+            .with("lease", lease.id)
+            .with("role", format!("{database}/{}", lease.role))
+            .with("for", lease.holder)
+            .with("state", state);
+        match settings.output.for_people() {
+            true => record,
+            false => record
+                .with("account", lease.account)
+                .with("seconds_left", lease.left_s)
+                .with("sessions", lease.sessions),
+        }
+    };
+    if whole.is_ok() || !leases.is_empty() {
+        settings
+            .output
+            .list(&Vec::from_iter(leases.into_iter().map(shown)), "no program has a lease")?;
+    }
+    whole
+}
+
+async fn revoke(client: &Client, which: &str) -> Result<(), Error> {
+    let role = which.parse::<RoleName>().ok();
+    let (mut leases, mut whole) = found(client, role.as_ref().map(|role| role.database.as_str())).await?;
+    leases.retain(|(_, lease)| match &role {
+        Some(role) => lease.role == role.role && lease.left_s > 0,
+        None => lease.id == which || lease.account == which,
+    });
+    if leases.is_empty() {
+        whole?;
+        let none = || {
+            Error::new(Code::NotFound, format!("there is no lease {}", printable(which))).next("symbolon lease list")
+        };
+        say(&format!("no program has a lease of {}", role.ok_or_else(none)?));
+        return Ok(());
+    }
+    whole = Ok(());
+    for (database, lease) in leases {
+        match while_waiting("ending its sessions", operate::revoke(client, &database, &lease)).await {
+            Ok(()) => say(&printable(&format!(
+                "lease {} of {} has ended, with its sessions",
+                lease.id, lease.holder
+            ))),
+            // The others may still end.
+            Err(error) if error.code == Code::Local => {
+                whole = Err(error.because(format!("this is lease {}", lease.id)))
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    whole
+}
+
+/// `45 s`, `12 min`, `3 h`.
+fn span(seconds: u64) -> String {
+    match seconds {
+        0..100 => format!("{seconds} s"),
+        100..7_200 => format!("{} min", (seconds + 30) / 60),
+        _ => format!("{} h", (seconds + 1_800) / 3_600),
+    }
+}

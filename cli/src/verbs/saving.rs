@@ -1,0 +1,184 @@
+//! A change that operators sign is submitted, or saved to a file for the others.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use symbolon_client::{Client, Options, Submitted};
+use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
+use symbolon_wire::v1::command_body::Payload;
+use symbolon_wire::{Code, Message};
+
+use super::command::{COLLECT, send};
+use crate::failure::{Error, local, usage};
+use crate::limits::{COLLECT_WITHIN, EXPIRY_SPARE};
+use crate::output::say;
+use crate::progress::while_waiting;
+use crate::settings::{Readers, new_file, replace_file};
+use crate::times::{ms, parse_duration};
+
+/// How a change that operators sign leaves this machine.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Saving {
+    /// Write the signed command to this file instead, for others to sign
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+    /// How long others have to sign, at most 7d (24h if left out); where one signature is enough, at most 10m
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", requires = "save")]
+    sign_within: Option<Duration>,
+    /// Replace the file if there is one
+    #[arg(long, requires = "save")]
+    force: bool,
+}
+
+impl Saving {
+    /// Whether nothing is submitted yet.
+    pub(super) fn is_saved(&self) -> bool {
+        self.save.is_some()
+    }
+
+    /// How long the saved command is valid: never longer than nodes accept.
+    pub(super) fn within(&self, signatures_needed: u32) -> Result<Duration, Error> {
+        let (most_ms, most) = match signatures_needed {
+            0 | 1 => (EXPIRY_AHEAD_MS_MAX, "10m"),
+            _ => (EXPIRY_AHEAD_SEVERAL_MS_MAX, "7d"),
+        };
+        if self.sign_within.is_some_and(|within| ms(within) > most_ms) {
+            let needed = signatures(signatures_needed);
+            return Err(usage(format!(
+                "a command that needs {needed} expires after {most} at the latest"
+            ))
+            .next(format!("--sign-within {most}, or less")));
+        }
+        let most = Duration::from_millis(most_ms).saturating_sub(EXPIRY_SPARE);
+        Ok(self.sign_within.unwrap_or(COLLECT_WITHIN).min(most))
+    }
+
+    /// For a second command: `FILE.extension`.
+    pub(super) fn beside(&self, extension: &str) -> Self {
+        Self {
+            save: self.save.as_ref().map(|path| path.with_added_extension(extension)),
+            ..*self
+        }
+    }
+
+    /// Fails if the change could be neither submitted nor saved. Without `--force`, a file stays: it may hold signatures.
+    pub(super) fn check(&self, signatures_needed: u32) -> Result<(), Error> {
+        match &self.save {
+            Some(path) if path.exists() && !self.force => Err(local(format!("{} exists already", path.display()))
+                .because("it may hold signatures of others")
+                .next(format!("symbolon command show {}; --force replaces it", path.display()))),
+            Some(_) => self.within(signatures_needed).map(drop),
+            None if signatures_needed > 1 => {
+                let told = format!("this change needs {signatures_needed} operators' signatures");
+                Err(Error::new(Code::TooFewSignatures, told).next(COLLECT))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn write(&self, path: &Path, command: &[u8]) -> Result<(), Error> {
+        match self.force {
+            true => replace_file(path, command, Readers::All),
+            false => new_file(path, command, Readers::All),
+        }
+    }
+}
+
+/// `1 signature`, `2 signatures`.
+fn signatures(count: u32) -> String {
+    match count {
+        1 => "1 signature".to_owned(),
+        count => format!("{count} signatures"),
+    }
+}
+
+pub(super) enum Delivered {
+    Submitted(Submitted),
+    /// The encoded command.
+    Saved(Bytes),
+}
+
+/// Signs a change, and submits or saves it.
+pub(super) async fn deliver(
+    client: &Client,
+    payload: Payload,
+    signatures_needed: u32,
+    saving: &Saving,
+) -> Result<Delivered, Error> {
+    saving.check(signatures_needed)?;
+    if let Some(path) = &saving.save {
+        let mut message = client.build_command(payload, saving.within(signatures_needed)?);
+        client.sign_command(&mut message)?;
+        let encoded = Bytes::from(message.encode_to_vec());
+        saving.write(path, &encoded)?;
+        let (needed, file) = (signatures(signatures_needed), path.display());
+        say(&match signatures_needed {
+            0 | 1 => format!(
+                "saved, nothing is changed yet; {needed} is needed, and it is there\n  next     symbolon command submit {file}"
+            ),
+            _ => format!(
+                "saved, nothing is changed yet; {needed} are needed, yours is there\n  \
+                 next     the others look at it (symbolon command show {file}) and sign it: symbolon command sign {file}\n  \
+                 then     symbolon command submit {file}"
+            ),
+        });
+        return Ok(Delivered::Saved(encoded));
+    }
+    let mut message = client.build_command(payload, Options::default().command_life);
+    client.sign_command(&mut message)?;
+    let done = while_waiting("submitting", send(client, message)).await;
+    let done = done.map_err(|error| match error.code {
+        Code::TooFewSignatures => error.next(COLLECT),
+        _ => error,
+    })?;
+    Ok(Delivered::Submitted(done))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn saving(sign_within: Option<Duration>, force: bool) -> Saving {
+        Saving {
+            save: None,
+            sign_within,
+            force,
+        }
+    }
+
+    #[test]
+    fn a_saved_command_holds_as_long_as_nodes_would_take_it() {
+        let minutes = |minutes: u64| Duration::from_secs(minutes * 60);
+        for sign_within in [None, Some(minutes(10))] {
+            let within = saving(sign_within, false).within(1).unwrap();
+            assert_eq!(within, minutes(9), "nodes whose log time is behind take it, too");
+        }
+        assert_eq!(saving(None, false).within(2).unwrap(), COLLECT_WITHIN);
+        assert!(saving(Some(minutes(11)), false).within(1).is_err());
+        assert!(saving(Some(minutes(11)), false).within(2).is_ok());
+        assert!(saving(Some(minutes(8 * 24 * 60)), false).within(2).is_err());
+    }
+
+    #[test]
+    fn a_file_with_signatures_is_replaced_only_if_asked_for() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("p.command");
+        saving(None, false).write(&path, b"one").unwrap();
+        assert!(saving(None, false).write(&path, b"two").is_err());
+        let error = Saving {
+            save: Some(path.clone()),
+            ..saving(None, false)
+        }
+        .check(2)
+        .unwrap_err()
+        .to_string();
+        assert!(
+            error.contains("signatures of others") && error.contains("--force"),
+            "{error}"
+        );
+        assert_eq!(std::fs::read(&path).unwrap(), b"one");
+        saving(None, true).write(&path, b"two").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"two");
+    }
+}

@@ -1,0 +1,42 @@
+//! All secrets below a folder, as far as the caller may list them.
+
+use symbolon_wire::Code;
+use symbolon_wire::limits::LIST_MAX;
+use symbolon_wire::path::Path;
+
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// The paths of all secrets below `folder`, in order. It is empty for the root.
+    ///
+    /// # Errors
+    /// As [`Client::list`].
+    pub async fn secrets_below(&self, folder: &str) -> Result<Vec<Path>, Error> {
+        let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+        while let Some(folder) = folders.pop() {
+            let mut after = String::new();
+            loop {
+                let page = self.list(&folder, &after, LIST_MAX).await?;
+                for entry in &page.entries {
+                    let path = match folder.as_str() {
+                        "" => entry.name.clone(),
+                        folder => format!("{folder}/{}", entry.name),
+                    };
+                    match entry.folder {
+                        true => folders.push(path),
+                        false => {
+                            found.push(Path::parse(&path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?)
+                        }
+                    }
+                }
+                match page.entries.last() {
+                    Some(last) if page.more => after.clone_from(&last.name),
+                    _ => break,
+                }
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+}

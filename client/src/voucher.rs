@@ -1,0 +1,226 @@
+//! A voucher shows a third party that the cluster has just let its holder read a secret, for a stated purpose. It consists of
+//! the receipts of t nodes and the audit entries that they signed for (docs/contributing/design/leases.md).
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use symbolon_crypto::merkle::leaf_hash;
+use symbolon_wire::limits::TEXT_BYTES_MAX;
+use symbolon_wire::rosters::Rosters;
+use symbolon_wire::v1::request::Kind;
+use symbolon_wire::{Code, audit, v1};
+use tokio::time::Instant;
+
+use crate::audit::SignedReply;
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::DURABLE_WITHIN;
+use crate::read::{Opened, Receipt};
+
+/// Longest voucher as text, bytes.
+pub const VOUCHER_BYTES_MAX: usize = 64 * 1024;
+/// Between two requests for an entry that a node with a buffered audit log has not written yet.
+const PAUSE: Duration = Duration::from_millis(15);
+
+/// A purpose with a program's mark at its end: `nightly [lease k3v7xw2mqa]`. The user's words give way if it is too long.
+#[must_use]
+pub fn marked(words: &str, mark: &str) -> String {
+    let room = words.floor_char_boundary(TEXT_BYTES_MAX.saturating_sub(mark.len() + " []".len()));
+    let words = words.get(..room).unwrap_or_default();
+    format!("{words} [{mark}]").trim_start().to_owned()
+}
+
+/// One receipt and its entry for each node. Anybody who has it can show it, so it is never printed.
+pub struct Voucher(Vec<(SignedReply, Bytes)>);
+
+impl fmt::Debug for Voucher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Voucher")
+    }
+}
+
+/// What a valid voucher proves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Vouched {
+    /// The reader's id.
+    pub principal: Bytes,
+    /// The reader's name.
+    pub name: String,
+    /// The fingerprint of the reader's key.
+    pub key: Bytes,
+    /// The earliest log time of the entries, ms since 1970.
+    pub at_ms: u64,
+}
+
+/// Why a voucher proves nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum BadVoucher {
+    /// It does not parse.
+    #[error("the request has no voucher")]
+    Malformed,
+    /// A signature is wrong.
+    #[error("a receipt is not signed by a node of this cluster")]
+    Unsigned,
+    /// An entry does not have the hash in its receipt.
+    #[error("an entry is not the one that its node signed for")]
+    Changed,
+    /// Fewer than t nodes that are in force have signed.
+    #[error("too few nodes vouch for it")]
+    TooFew,
+    /// It is about another secret.
+    #[error("it shows no read of this secret")]
+    OtherPath,
+    /// It has another mark.
+    #[error("it was made for another purpose")]
+    OtherPurpose,
+    /// Its entries name several readers.
+    #[error("its entries name different readers")]
+    Mixed,
+}
+
+impl Voucher {
+    /// One word, for the header of a request.
+    #[must_use]
+    pub fn expose(&self) -> String {
+        let part = |(receipt, leaf): &(SignedReply, Bytes)| {
+            format!(
+                "{}.{}",
+                BASE64.encode(serde_json::json!(receipt).to_string()),
+                BASE64.encode(leaf)
+            )
+        };
+        Vec::from_iter(self.0.iter().map(part)).join("~")
+    }
+
+    /// Reads [`Self::expose`].
+    ///
+    /// # Errors
+    /// [`BadVoucher::Malformed`].
+    pub fn parse(text: &str) -> Result<Self, BadVoucher> {
+        let part = |part: &str| {
+            let (receipt, leaf) = part.split_once('.')?;
+            let receipt = serde_json::from_slice(&BASE64.decode(receipt).ok()?).ok()?;
+            Some((receipt, BASE64.decode(leaf).ok()?.into()))
+        };
+        let text = Some(text).filter(|text| text.len() <= VOUCHER_BYTES_MAX);
+        let parts = text.and_then(|text| text.split('~').map(part).collect());
+        parts.map(Self).ok_or(BadVoucher::Malformed)
+    }
+
+    /// Checks that t nodes let one reader read `path`, with this mark. The caller judges its age.
+    ///
+    /// # Errors
+    /// [`BadVoucher`].
+    pub fn check(&self, rosters: &Rosters, path: &str, mark: &str) -> Result<Vouched, BadVoucher> {
+        // The tokens of nodes that were replaced may be in anybody's hands.
+        let roster = rosters.newest();
+        let nodes = self.0.iter().map(|(receipt, _)| receipt.node);
+        let nodes: BTreeSet<u16> = nodes.filter(|node| roster.node(*node).is_some()).collect();
+        require(
+            nodes.len() == self.0.len() && nodes.len() >= usize::from(roster.threshold),
+            BadVoucher::TooFew,
+        )?;
+        let mut vouched: Option<Vouched> = None;
+        for (receipt, leaf) in &self.0 {
+            let (_, signed) = receipt.signed_under(rosters).map_err(|_| BadVoucher::Unsigned)?;
+            require(signed == leaf_hash(leaf), BadVoucher::Changed)?;
+            let leaf = audit::decode(leaf.clone()).map_err(|_| BadVoucher::Malformed)?;
+            require(
+                leaf.allowed && leaf.action == "read" && leaf.resource == path,
+                BadVoucher::OtherPath,
+            )?;
+            require(leaf.purpose.ends_with(&marked("", mark)), BadVoucher::OtherPurpose)?;
+            let this = Vouched {
+                principal: leaf.principal,
+                name: leaf.principal_name,
+                key: leaf.client_key,
+                at_ms: leaf.log_time_ms,
+            };
+            let all = vouched.get_or_insert_with(|| this.clone());
+            require(
+                (&all.principal, &all.name, &all.key) == (&this.principal, &this.name, &this.key),
+                BadVoucher::Mixed,
+            )?;
+            all.at_ms = all.at_ms.min(this.at_ms);
+        }
+        vouched.ok_or(BadVoucher::TooFew)
+    }
+}
+
+fn require(holds: bool, or: BadVoucher) -> Result<(), BadVoucher> {
+    #[cfg(feature = "sabotage")]
+    let holds = holds
+        || match or {
+            BadVoucher::TooFew => symbolon_sabotage::Bug::VoucherOfFewNodes.on(),
+            BadVoucher::Changed => symbolon_sabotage::Bug::VoucherChanged.on(),
+            BadVoucher::OtherPath => symbolon_sabotage::Bug::VoucherForAnyPath.on(),
+            BadVoucher::OtherPurpose => symbolon_sabotage::Bug::VoucherForAnyPurpose.on(),
+            BadVoucher::Mixed => symbolon_sabotage::Bug::VoucherOfSeveralReaders.on(),
+            BadVoucher::Malformed | BadVoucher::Unsigned => false,
+        };
+    holds.then_some(()).ok_or(or)
+}
+
+impl Client {
+    /// Reads the secret at `path` with the purpose [`marked`], and gets a voucher for this read.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn vouch(&self, path: &str, words: &str, mark: &str) -> Result<(Opened, Voucher), Error> {
+        let mut is_last = false;
+        loop {
+            let opened = self.get(path, None, &marked(words, mark)).await?;
+            match try_join_all(opened.receipts.iter().map(|receipt| self.entry(receipt))).await {
+                Ok(parts) => return Ok((opened, Voucher(parts))),
+                Err(error) if is_last => return Err(error),
+                // A node may have died since it answered.
+                Err(_) => is_last = true,
+            }
+        }
+    }
+
+    /// [`Voucher::check`], with the nodes of this cluster.
+    ///
+    /// # Errors
+    /// [`BadVoucher`].
+    pub fn check(&self, voucher: &Voucher, path: &str, mark: &str) -> Result<Vouched, BadVoucher> {
+        voucher.check(&self.inner().net.rosters, path, mark)
+    }
+
+    async fn entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
+        let (node, index) = (receipt.node, receipt.audit_index);
+        let old = || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
+        let signed = SignedReply::of(receipt).ok_or_else(old)?;
+        let until = Instant::now() + DURABLE_WITHIN;
+        while Instant::now() < until {
+            let request = Kind::Proof(v1::ProofRequest { index, anchored: 0 });
+            let reply: v1::ProofReply = self.inner().ask_node(node, request).await?;
+            if !reply.leaf.is_empty() {
+                return Ok((signed, reply.leaf));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err(Error::new(
+            Code::Timeout,
+            format!("node {node} does not show entry {index} of its audit log"),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_words_give_way_to_the_mark() {
+        assert_eq!(marked("", "lease a"), "[lease a]");
+        let long = marked(&"ü".repeat(500), "lease ab");
+        assert!(long.len() <= TEXT_BYTES_MAX && long.ends_with("ü [lease ab]"), "{long}");
+    }
+}

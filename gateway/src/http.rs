@@ -1,0 +1,146 @@
+//! The gateway's listener: HTTP/1.1 over TLS 1.3, one request on each connection.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
+use serde_json::json;
+use symbolon_client::voucher::VOUCHER_BYTES_MAX;
+use symbolon_client::{Code, Error, Identity};
+use symbolon_rotation::password::Password;
+use symbolon_web::places::{Crowd, Who};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use crate::daemon::Gateway;
+use crate::limits::{ANSWER_WITHIN, BODY_BYTES_MAX, CONNECTIONS_MAX};
+use crate::messages::{Asked, HEALTH, HTTP_1, LOOKUP, RENEW, REVOKE, Refused, TOKEN};
+use crate::{lock, metrics};
+
+const JSON: &str = "application/json";
+
+/// Our programs offer only X25519MLKEM768. Other groups are for whatever collects the metrics.
+pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
+    let shown = identity.certificate()?;
+    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|config| {
+            config
+                .with_no_client_auth()
+                .with_single_cert(vec![shown.certificate], shown.key)
+        })
+        .map_err(|bad| Error::new(Code::Internal, bad.to_string()))?;
+    config.alpn_protocols = vec![HTTP_1.to_vec()];
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config).into())
+}
+
+/// The newest connection always gets a place, so a flood displaces itself.
+pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: TlsAcceptor) -> Infallible {
+    let visitors = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                let (held, displaced) = oneshot::channel::<()>();
+                let (place, _) = visitors.enter(Who::at(from.ip()), held);
+                let visit = timeout(ANSWER_WITHIN, visit(Arc::clone(gateway), stream, tls.clone()));
+                tokio::spawn(async move {
+                    // A connection that breaks is its client's concern: it asks again.
+                    tokio::select! { _ = visit => {}, _ = displaced => {} }
+                    drop(place);
+                });
+            }
+            Err(error) => {
+                (gateway.tell)(&format!("warning: a connection was not accepted: {error}"));
+                sleep(Duration::from_secs(1)).await;
+            }
+        }
+    }
+}
+
+async fn visit(gateway: Arc<Gateway>, stream: TcpStream, tls: TlsAcceptor) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    let stream = TokioIo::new(tls.accept(stream).await?);
+    let serving = http1::Builder::new()
+        .keep_alive(false)
+        .max_buf_size(VOUCHER_BYTES_MAX + BODY_BYTES_MAX)
+        .serve_connection(stream, service_fn(|request| respond(&gateway, request)));
+    serving.await.map_err(std::io::Error::other)
+}
+
+async fn respond(gateway: &Gateway, request: Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {
+    let (status, kind, text) = match request.uri().path() {
+        "/metrics" => (
+            StatusCode::OK,
+            "text/plain; version=0.0.4",
+            metrics::of_gateway(gateway),
+        ),
+        _ => match route(gateway, request).await {
+            Ok(answer) => (StatusCode::OK, JSON, answer.to_string()),
+            Err(error) => (status(error.code), JSON, json!(Refused::from(&error)).to_string()),
+        },
+    };
+    Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, kind)
+        .body(Full::from(text))
+}
+
+async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_json::Value, Error> {
+    let (head, body) = request.into_parts();
+    let token = head
+        .headers
+        .get(TOKEN)
+        .and_then(|token| token.to_str().ok())
+        .unwrap_or_default();
+    let unknown = || {
+        Error::new(Code::Malformed, "the gateway does not know this request")
+            .next("use the same version of symbolon on both sides")
+    };
+    let body = Limited::new(body, BODY_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|_| unknown())?
+        .to_bytes();
+    let asked = serde_json::from_slice::<Asked<Password>>(&body).ok();
+    Ok(match (head.method.as_str(), head.uri.path(), asked) {
+        ("GET", HEALTH, _) => json!(Vec::from_iter(lock(&gateway.databases).keys())),
+        ("LIST", path, _) => {
+            let database = path.strip_prefix(LOOKUP).and_then(|rest| rest.strip_suffix("/creds"));
+            json!(gateway.list(token, database.ok_or_else(unknown)?).await?)
+        }
+        ("PUT", RENEW, Some(asked)) => json!(gateway.renew(token, asked.lease_id).await?),
+        ("PUT", REVOKE, Some(asked)) => json!(gateway.revoke(token, &asked.lease_id).await?),
+        (
+            "PUT",
+            path,
+            Some(Asked {
+                lease_id,
+                password: Some(password),
+            }),
+        ) if path == lease_id.creds() => {
+            json!(gateway.begin(token, lease_id, &password).await?)
+        }
+        _ => return Err(unknown()),
+    })
+}
+
+fn status(code: Code) -> StatusCode {
+    match code {
+        Code::Malformed | Code::LeaseOver => StatusCode::BAD_REQUEST,
+        Code::BadSignature | Code::Denied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}

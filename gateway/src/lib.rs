@@ -1,0 +1,48 @@
+//! The gateway: a daemon near databases. It gives programs accounts for one run, and changes passwords that are due
+//! (docs/leases.md, docs/contributing/design/leases.md). It keeps nothing itself, so any other gateway can take over at any moment.
+//!
+//! [`daemon`] serves; [`lease`] is the side of programs, [`operate`] that of operators.
+#![forbid(unsafe_code)]
+
+mod answers;
+pub mod ask;
+pub mod daemon;
+mod database;
+mod http;
+pub mod lease;
+pub mod limits;
+mod messages;
+pub mod metrics;
+pub mod operate;
+pub mod overdue;
+pub mod records;
+pub mod rights;
+pub mod roles;
+pub mod rotations;
+mod sweep;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use symbolon_client::{Code, Error};
+
+/// Takes a line for people. It may quote a server.
+pub type Tell = fn(&str);
+
+/// Whether the nodes have refused, and were not merely unreachable.
+#[must_use]
+pub fn is_refusal(error: &Error) -> bool {
+    matches!(error.code, Code::Denied | Code::UnknownKey | Code::NotFound)
+}
+
+/// An error with its reasons and the next step, in one line.
+fn line(error: &Error) -> String {
+    match &error.next {
+        Some(next) => format!("{} ({next})", error.in_one_line()),
+        None => error.in_one_line(),
+    }
+}
+
+/// Locks a mutex whose holders do not panic half-way.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,128 @@
+//! Metrics, as Prometheus reads them.
+
+use std::fmt::Write as _;
+
+use symbolon_rotation::records::Rotation;
+use symbolon_wire::path::Path;
+
+use crate::daemon::Gateway;
+use crate::lock;
+use crate::messages::Listed;
+
+/// Accounts that cannot be dropped which are named one by one, for each database.
+const NAMED_MAX: usize = 20;
+
+/// Appends one metric; each row has its labels and its value.
+fn metric(text: &mut String, name: &str, help: &str, rows: impl IntoIterator<Item = (String, u64)>) {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    let _ = writeln!(text, "# HELP symbolon_{name} {help}\n# TYPE symbolon_{name} {kind}");
+    text.extend(
+        rows.into_iter()
+            .map(|(labels, value)| format!("symbolon_{name}{labels} {value}\n")),
+    );
+}
+
+fn labels(all: &[(&str, &str)]) -> String {
+    let label = |(name, text): &(&str, &str)| {
+        format!(
+            "{name}=\"{}\"",
+            text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', " ")
+        )
+    };
+    format!("{{{}}}", Vec::from_iter(all.iter().map(label)).join(","))
+}
+
+/// The metrics of a run of rotations that has ended at this time.
+#[must_use]
+pub fn of_rotations(all: &[(Path, Rotation)], now_ms: u64) -> String {
+    let running = || all.iter().filter(|(_, one)| !one.paused);
+    let due = running().map(|(path, one)| (labels(&[("path", path.as_str())]), one.due_ms() / 1000));
+    let held_up = running()
+        .filter_map(|(path, one)| Some((labels(&[("path", path.as_str()), ("why", one.held_up.as_ref()?)]), 1)));
+    let mut text = String::new();
+    metric(
+        &mut text,
+        "rotation_last_run_timestamp_seconds",
+        "When the last run of rotations ended.",
+        [(String::new(), now_ms / 1000)],
+    );
+    metric(
+        &mut text,
+        "rotation_due_timestamp_seconds",
+        "When the password is to change.",
+        due,
+    );
+    metric(
+        &mut text,
+        "rotation_held_up",
+        "Why the password does not change.",
+        held_up,
+    );
+    text
+}
+
+pub(crate) fn of_gateway(gateway: &Gateway) -> String {
+    let [mut up, mut begun, mut states, mut stuck] = [const { Vec::new() }; 4];
+    for (name, (served, _)) in &*lock(&gateway.databases) {
+        let seen = lock(&served.seen);
+        let (database, leases) = (("database", name.as_str()), seen.listing().leases);
+        up.push((labels(&[database]), u64::from(seen.away.is_none())));
+        begun.push((labels(&[database]), seen.begun));
+        let state = |lease: &Listed| match (&lease.stuck, lease.left_s) {
+            (Some(_), _) => "stuck",
+            (None, 0) => "over",
+            (None, _) => "held",
+        };
+        for counted in ["held", "over", "stuck"] {
+            let count = leases.iter().filter(|lease| state(lease) == counted).count();
+            states.push((labels(&[database, ("state", counted)]), count as u64));
+        }
+        let named = leases.iter().filter_map(|lease| {
+            Some(labels(&[
+                database,
+                ("lease", &lease.id),
+                ("why", lease.stuck.as_ref()?),
+            ]))
+        });
+        stuck.extend(named.take(NAMED_MAX).map(|labels| (labels, 1)));
+    }
+    let mut text = lock(&gateway.rotated).clone();
+    metric(
+        &mut text,
+        "database_up",
+        "Whether the gateway can work on the database.",
+        up,
+    );
+    metric(
+        &mut text,
+        "leases_begun_total",
+        "Leases that this gateway has begun.",
+        begun,
+    );
+    metric(&mut text, "leases", "Accounts of leases on the database.", states);
+    metric(
+        &mut text,
+        "lease_not_dropped",
+        "Why an account cannot be dropped.",
+        stuck,
+    );
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::overdue::tests::rotation;
+
+    #[test]
+    fn metrics_quote_what_servers_say() {
+        let text = super::of_rotations(&[rotation("db", Some("no \"shop\"\nhere"))], 9_000);
+        assert!(
+            text.contains("symbolon_rotation_due_timestamp_seconds{path=\"prod/db\"} 5\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("symbolon_rotation_held_up{path=\"prod/db\",why=\"no \\\"shop\\\" here\"} 1\n"),
+            "{text}"
+        );
+    }
+}

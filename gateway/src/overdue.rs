@@ -1,0 +1,313 @@
+//! What is overdue and why. It is kept as metadata, which `symbolon status` shows without reading a secret. Each gateway changes
+//! only its own entries.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use symbolon_client::v1::StatusReply;
+use symbolon_client::{Client, Code, Error, MetadataChange, PutOptions};
+use symbolon_crypto::enc::sha256;
+use symbolon_rotation::records::Rotation;
+use symbolon_wire::limits::{METADATA_ENTRIES_MAX, METADATA_TEXT_BYTES_MAX};
+use symbolon_wire::path::Path;
+
+/// Its metadata says what is overdue.
+pub(crate) const PATH: &str = "rotation/overdue";
+const VALUE: &[u8] = b"symbolon status shows what the metadata says";
+/// When the next change is due, and when the oldest password was changed, ms since 1970.
+const NEXT: &str = "next";
+const OLDEST: &str = "oldest";
+/// How the keys begin that hold these two times for one database or program, and the notes of gateways. Problems have numbers.
+const TIMES: &str = "times:";
+const NOTE: &str = "note:";
+/// Between a path and the reason. Released builds show each entry that has it as a problem of a rotation.
+const BETWEEN: &str = ": ";
+/// Stands for it in notes.
+const IN_NOTES: &str = ":\u{a0}";
+/// Entries of each kind that are kept.
+const EACH_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
+/// Rotations run each hour, and gateways repeat their notes as often.
+pub const LATE_MS: u64 = 2 * 3_600_000;
+
+/// Which rotations the caller may list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sees {
+    /// All: entries about others are left over.
+    All,
+    /// Those of one gateway.
+    Some,
+}
+
+/// What is overdue, as of the last runs.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Overdue {
+    /// By secret: why its password does not change.
+    problems: BTreeMap<String, String>,
+    /// By key: the next change that is due, and the oldest password; 0: none.
+    times: BTreeMap<String, (u64, u64)>,
+    /// By key: when a gateway has said what.
+    notes: BTreeMap<String, (u64, String)>,
+}
+
+/// When the cluster was restored from backups, as t nodes say; 0: never. Passwords that changed since the backups are newer than the
+/// secrets.
+#[must_use]
+pub fn restored_ms(answers: &[(u16, Result<StatusReply, Error>)]) -> u64 {
+    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let mut restored: Vec<u64> = known.map(|status| status.restored_ms).collect();
+    restored.sort_unstable_by_key(|at_ms| std::cmp::Reverse(*at_ms));
+    restored.get(answers.len() / 2).copied().unwrap_or_default()
+}
+
+/// Makes the secret whose metadata gateways write.
+///
+/// # Errors
+/// The nodes refuse, or do not answer.
+pub async fn prepare(client: &Client) -> Result<(), Error> {
+    match Overdue::versioned(client).await? {
+        Some(_) => Ok(()),
+        None => client.put(PATH, VALUE, PutOptions::default()).await.map(drop),
+    }
+}
+
+/// Notes what these records say.
+pub(crate) async fn retell(client: &Client, all: &[(Path, Rotation)], sees: Sees) -> Result<(), Error> {
+    change(client, |overdue| overdue.take_up(all, sees)).await
+}
+
+/// Sets or removes a gateway's warning about a topic.
+pub(crate) async fn note(client: &Client, topic: &str, warning: Option<&str>, now_ms: u64) -> Result<(), Error> {
+    let key = key(NOTE, topic);
+    change(client, |overdue| {
+        overdue
+            .notes
+            .retain(|other, (at_ms, _)| *other != key && at_ms.saturating_add(LATE_MS) > now_ms);
+        overdue
+            .notes
+            .extend(warning.map(|warning| (key.clone(), (now_ms, warning.to_owned()))));
+    })
+    .await
+}
+
+fn key(kind: &str, of: &str) -> String {
+    format!("{kind}{:.16}", hex::encode(sha256(of.as_bytes())))
+}
+
+/// Changes the entries, also while others do.
+async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Error> {
+    for _ in 0..10 {
+        let (version, before) = Overdue::versioned(client).await?.unwrap_or_default();
+        let mut after = before.clone();
+        change(&mut after);
+        let set = after.entries();
+        if set == before.entries() {
+            return Ok(());
+        }
+        let change = MetadataChange {
+            set,
+            replace: true,
+            cas: Some(version),
+            ..MetadataChange::default()
+        };
+        match client.set_metadata(PATH, &change).await {
+            Err(error) if error.code == Code::NotFound => prepare(client).await?,
+            Err(error) if error.code == Code::Conflict => {}
+            done => return done.map(drop),
+        }
+    }
+    Err(Error::new(Code::Conflict, format!("others change {PATH} all the time")))
+}
+
+/// The earliest time that is not 0.
+fn earliest(times: impl IntoIterator<Item = u64>) -> u64 {
+    times.into_iter().filter(|ms| *ms != 0).min().unwrap_or_default()
+}
+
+impl Overdue {
+    /// What the last runs have left; nothing if there was none.
+    ///
+    /// # Errors
+    /// The nodes refuse, or do not answer.
+    pub async fn read(client: &Client) -> Result<Self, Error> {
+        Ok(Self::versioned(client).await?.unwrap_or_default().1)
+    }
+
+    async fn versioned(client: &Client) -> Result<Option<(u64, Self)>, Error> {
+        let kept = match client.metadata(PATH).await {
+            Err(error) if error.code == Code::NotFound => return Ok(None),
+            kept => kept?,
+        };
+        let entries = kept.custom.into_iter().map(|entry| (entry.key, entry.text));
+        Ok(Some((kept.metadata_version, Self::of(&entries.collect()))))
+    }
+
+    fn of(entries: &BTreeMap<String, String>) -> Self {
+        let number = |text: &str| text.parse::<u64>().unwrap_or_default();
+        let mut found = Self::default();
+        for (key, text) in entries {
+            let (first, rest) = text.split_once(' ').unwrap_or_default();
+            if key.starts_with(TIMES) {
+                found.times.insert(key.clone(), (number(first), number(rest)));
+            } else if key.starts_with(NOTE) {
+                found
+                    .notes
+                    .insert(key.clone(), (number(first), rest.replace(IN_NOTES, BETWEEN)));
+            } else if let Some((path, why)) = text.split_once(BETWEEN) {
+                found.problems.insert(path.to_owned(), why.to_owned());
+            }
+        }
+        // Released builds write only the times of all rotations together.
+        let [next_ms, oldest_ms] = [NEXT, OLDEST].map(|key| entries.get(key).map_or(0, |text| number(text)));
+        if found.times.is_empty() && oldest_ms != 0 {
+            found.times.insert(TIMES.to_owned(), (next_ms, oldest_ms));
+        }
+        found
+    }
+
+    fn entries(&self) -> BTreeMap<String, String> {
+        let problems = self.problems.iter().enumerate();
+        let problems = problems.map(|(number, (path, why))| (format!("{number:02}"), format!("{path}{BETWEEN}{why}")));
+        let mut times = Vec::from_iter(&self.times);
+        times.sort_by_key(|(_, times)| **times);
+        let times = times
+            .into_iter()
+            .map(|(key, (next_ms, oldest_ms))| (key.clone(), format!("{next_ms} {oldest_ms}")));
+        let notes = self
+            .notes
+            .iter()
+            .map(|(key, (at_ms, text))| (key.clone(), format!("{at_ms} {}", text.replace(BETWEEN, IN_NOTES))));
+        let (next_ms, oldest_ms) = self.earliest();
+        let all = [(NEXT, next_ms), (OLDEST, oldest_ms)].map(|(key, ms)| (key.to_owned(), ms.to_string()));
+        let all = all
+            .into_iter()
+            .chain(times.take(EACH_MAX))
+            .chain(notes.take(EACH_MAX))
+            .chain(problems);
+        let fitted = |(key, text): (String, String)| {
+            let mut text = text.replace(char::is_control, " ");
+            text.truncate(text.floor_char_boundary(METADATA_TEXT_BYTES_MAX));
+            (key, text)
+        };
+        all.take(METADATA_ENTRIES_MAX).map(fitted).collect()
+    }
+
+    fn earliest(&self) -> (u64, u64) {
+        let (next, oldest): (Vec<u64>, Vec<u64>) = self.times.values().copied().unzip();
+        (earliest(next), earliest(oldest))
+    }
+
+    fn take_up(&mut self, all: &[(Path, Rotation)], sees: Sees) {
+        if sees == Sees::All {
+            self.problems.clear();
+            self.times.clear();
+        }
+        let key = |one: &Rotation| key(TIMES, &one.by.to_string());
+        for (path, one) in all {
+            self.problems.remove(path.as_str());
+            self.times.retain(|other, _| *other != key(one) && other != TIMES);
+        }
+        for (path, one) in all.iter().filter(|(_, one)| !one.paused) {
+            let (next_ms, oldest_ms) = self.times.entry(key(one)).or_default();
+            *oldest_ms = earliest([*oldest_ms, one.since_ms]);
+            match &one.held_up {
+                Some(why) => drop(self.problems.insert(path.to_string(), why.clone())),
+                None => *next_ms = earliest([*next_ms, one.due_ms()]),
+            }
+        }
+    }
+
+    /// For an operator; `restored_ms` is that of [`restored_ms`].
+    #[must_use]
+    pub fn warnings(&self, now_ms: u64, restored_ms: u64) -> Vec<String> {
+        let problems = self
+            .problems
+            .iter()
+            .map(|(path, why)| format!("the password at {path} does not change: {why}"));
+        let notes = self
+            .notes
+            .values()
+            .filter(|(at_ms, _)| at_ms.saturating_add(LATE_MS) > now_ms);
+        let mut warnings: Vec<String> = problems.chain(notes.map(|(_, text)| text.clone())).collect();
+        let (next_ms, oldest_ms) = self.earliest();
+        if oldest_ms != 0 && oldest_ms < restored_ms {
+            warnings.push(
+                "the cluster was restored: passwords that changed since the backups are newer than the secrets, and programs cannot log \
+                 in: symbolon rotation run"
+                    .to_owned(),
+            );
+        }
+        if next_ms != 0 && next_ms.saturating_add(LATE_MS) < now_ms {
+            let due = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(next_ms));
+            warnings.push(format!("a password is due since {due}, and nothing changes it: see its gateway or timer (symbolon rotation list)"));
+        }
+        warnings
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn rotation(name: &str, held_up: Option<&str>) -> (Path, Rotation) {
+        let json = serde_json::json!({
+            "by": {"program": {"name": name}}, "every_s": 3, "since_ms": 2_000, "held_up": held_up,
+        });
+        (
+            Path::parse(&format!("prod/{name}")).unwrap(),
+            serde_json::from_value(json).unwrap(),
+        )
+    }
+
+    /// As the next reader finds it.
+    fn after(mut overdue: Overdue, one: (Path, Rotation), sees: Sees) -> Overdue {
+        overdue.take_up(&[one], sees);
+        Overdue::of(&overdue.entries())
+    }
+
+    #[test]
+    fn what_is_held_up_or_forgotten_is_warned_of() {
+        let healthy = after(Overdue::default(), rotation("db", None), Sees::All);
+        assert_eq!(healthy.warnings(5_000 + LATE_MS, 2_000), [""; 0]);
+        let late = healthy.warnings(5_001 + LATE_MS, 0);
+        assert!(
+            late[0].starts_with("a password is due since 1970-01-01T00:00:05Z"),
+            "{late:?}"
+        );
+        let restored = healthy.warnings(5_000, 2_001);
+        assert!(restored[0].ends_with("symbolon rotation run"), "{restored:?}");
+        let told = after(healthy, rotation("db", Some("shop is still used")), Sees::All).warnings(u64::MAX, 0);
+        assert_eq!(told, ["the password at prod/db does not change: shop is still used"]);
+    }
+
+    #[test]
+    fn a_gateway_hides_neither_the_trouble_nor_the_silence_of_another() {
+        let mut overdue = Overdue::default();
+        let mut later = rotation("c", None);
+        later.1.every_s = 1 << 30;
+        for one in [rotation("a", Some("away")), rotation("b", None), later] {
+            overdue = after(overdue, one, Sees::Some);
+        }
+        assert_eq!(overdue.warnings(5_001 + LATE_MS, 0).len(), 2);
+    }
+
+    #[test]
+    fn the_entries_of_released_builds_are_read() {
+        let entries = [("00", "prod/db: away"), (NEXT, "5000"), (OLDEST, "2000")];
+        let overdue = Overdue::of(&entries.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
+        assert_eq!(overdue.warnings(5_001 + LATE_MS, 2_001).len(), 3);
+    }
+
+    #[test]
+    fn a_cluster_was_restored_if_most_nodes_were() {
+        let node = |node, restored_ms| {
+            let status = StatusReply {
+                restored_ms,
+                ..StatusReply::default()
+            };
+            (node, Ok(status))
+        };
+        assert_eq!(restored_ms(&[node(1, 5), node(2, 0), node(3, 0)]), 0);
+        assert_eq!(restored_ms(&[node(1, 5), node(2, 6), node(3, 0)]), 5);
+        assert_eq!(restored_ms(&[node(1, 5), node(2, 6), node(3, 7)]), 6);
+    }
+}

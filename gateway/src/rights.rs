@@ -1,0 +1,143 @@
+//! The policy of a gateway. Its first lines say what it was made for, so that commands can change it, and so that what operators
+//! have signed can be compared with the records, which gateways write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use symbolon_client::v1::PolicySource;
+use symbolon_rotation::records::{DATABASES, ROTATIONS, rotation_path};
+
+use crate::overdue;
+use crate::roles::{LEASES, path_of};
+
+/// How these policies begin.
+pub const MADE_BY: &str =
+    "// Made by: symbolon database and symbolon rotation, which read the next lines and replace this file.";
+
+/// What a gateway works on.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rights {
+    /// Its SPIFFE ID.
+    pub gateway: String,
+    /// Its databases.
+    pub databases: BTreeSet<String>,
+    /// Its secrets, each with the database or program that changes it.
+    pub rotations: BTreeMap<String, String>,
+}
+
+impl Rights {
+    /// Reads a policy, if [`Self::policy`] has made it.
+    #[must_use]
+    pub fn of(source: &PolicySource) -> Option<Self> {
+        let mut rights = Self::default();
+        let lines = source.text.strip_prefix(MADE_BY)?.lines();
+        for (what, text) in lines.filter_map(|line| line.trim_end().strip_prefix("// ")?.split_once(": ")) {
+            match (what, text.split_once(" by ")) {
+                ("gateway", _) => text.clone_into(&mut rights.gateway),
+                ("database", _) => drop(rights.databases.insert(text.to_owned())),
+                ("rotation", Some((path, by))) => drop(rights.rotations.insert(path.to_owned(), by.to_owned())),
+                _ => {}
+            }
+        }
+        Some(rights)
+    }
+
+    /// The last part of the gateway's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.gateway.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// The policy, in Cedar. The gateway sees no other names than these, so it causes no refusals.
+    #[must_use]
+    pub fn policy(&self) -> String {
+        let mut text = format!("{MADE_BY}\n// gateway: {}\n", self.gateway);
+        text.extend(self.databases.iter().map(|name| format!("// database: {name}\n")));
+        text.extend(
+            self.rotations
+                .iter()
+                .map(|(path, by)| format!("// rotation: {path} by {by}\n")),
+        );
+        let secret = |path: &str| format!("Secret::\"{path}\"");
+        let folder = |path: &str| format!("Folder::\"{path}\"");
+        let records: Vec<String> = self.rotations.keys().map(|path| rotation_path(path)).collect();
+        let above = records
+            .iter()
+            .flat_map(|path| path.match_indices('/').filter_map(|(at, _)| path.get(..at)));
+        let above: BTreeSet<&str> = above.chain(["rotation", DATABASES, ROTATIONS, LEASES]).collect();
+        let read = self.databases.iter().map(|name| secret(&format!("{DATABASES}/{name}")));
+        let roles = self.databases.iter().map(|name| secret(&path_of(name)));
+        let role_folders = self.databases.iter().map(|name| folder(&path_of(name))).collect();
+        let written = self
+            .rotations
+            .keys()
+            .chain(&records)
+            .map(|path| secret(path))
+            .chain(roles);
+        let among = |all: Vec<String>| (!all.is_empty()).then(|| format!("[\n  {}\n]", all.join(",\n  ")));
+        let one_of = |kind, all| among(all).map(|all| format!("resource is {kind} && {all}.contains(resource)"));
+        let permits: [(&str, &[&str], Option<String>); 6] = [
+            (
+                "databases",
+                &["read", "list", "readMetadata"],
+                one_of("Secret", read.collect()),
+            ),
+            (
+                "secrets",
+                &["read", "list", "readMetadata", "write"],
+                one_of("Secret", written.collect()),
+            ),
+            (
+                "roles",
+                &["read", "list", "readMetadata", "write"],
+                among(role_folders).map(|all| format!("resource in {all}")),
+            ),
+            (
+                "folders",
+                &["list"],
+                one_of("Folder", above.into_iter().map(folder).collect()),
+            ),
+            (
+                "status",
+                &["readMetadata", "writeMetadata"],
+                Some(format!("resource == {}", secret(overdue::PATH))),
+            ),
+            ("principals", &["readPolicy"], Some("resource is Cluster".to_owned())),
+        ];
+        for (id, actions, condition) in permits {
+            let Some(condition) = condition else { continue };
+            let actions = Vec::from_iter(actions.iter().map(|action| format!("Action::\"{action}\""))).join(", ");
+            let _ = write!(
+                text,
+                "\n@id(\"gateway-{}-{id}\")\npermit(\n  principal == Gateway::\"{}\",\n  action in [{actions}],\n  resource\n) when {{ {condition} }};\n",
+                self.name(),
+                self.gateway,
+            );
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_says_what_it_was_made_for_also_after_a_checkout_on_windows() {
+        let rights = Rights {
+            gateway: "spiffe://acme/gateway/gw-1".to_owned(),
+            databases: ["main".to_owned()].into(),
+            rotations: [("prod/mail".to_owned(), "program mail".to_owned())].into(),
+        };
+        for text in [rights.policy(), rights.policy().replace('\n', "\r\n")] {
+            assert_eq!(
+                Rights::of(&PolicySource {
+                    name: String::new(),
+                    text
+                })
+                .as_ref(),
+                Some(&rights)
+            );
+        }
+    }
+}

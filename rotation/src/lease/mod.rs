@@ -1,0 +1,282 @@
+//! Accounts that exist only while a program runs (docs/contributing/design/leases.md).
+//!
+//! The server keeps all that is known of a lease. Each call here may break off after any statement, run twice, or run beside
+//! the same call of another process. No statement opens an account that was shut out, however late it arrives.
+
+mod account;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::time::sleep;
+
+pub use account::{Account, Holder, Id};
+pub(crate) use account::{Marks, is_lease};
+
+use crate::address::Address;
+use crate::managed::manager;
+use crate::password::Password;
+use crate::records::Database;
+use crate::server::{Server, log_in};
+use crate::{Fault, Trouble};
+
+/// How far a server's clock may be off when a lease begins. Setting it right moves the ends of all leases by as much.
+const CLOCK_APART_S_MAX: u64 = 300;
+/// Rounds in which an account is shut out and its sessions end; the pause grows by [`PAUSE`] in each.
+const ROUNDS: u32 = 16;
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// A lease that is to begin.
+#[derive(Debug)]
+pub struct New<'a> {
+    /// Its name.
+    pub id: &'a Id,
+    /// Its holder.
+    pub holder: &'a Holder,
+    /// The account whose rights it gets.
+    pub like: &'a str,
+    /// Its password.
+    pub password: &'a Password,
+    /// Its first term, s.
+    pub term_s: u64,
+    /// The cluster's time, s since 1970.
+    pub now_s: u64,
+}
+
+/// The statements of one kind of server.
+#[async_trait]
+pub trait Leases {
+    /// Sets up a session for the calls below.
+    async fn prepare(&mut self) -> Result<(), Trouble>;
+
+    /// Fails unless leases can get the rights of this account. Returns a warning, if there is one.
+    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble>;
+
+    /// The server's clock, and the account of one lease or of all.
+    async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble>;
+
+    /// Makes an account with its holder and its end. It gives nobody access to one that exists.
+    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), Trouble>;
+
+    /// Gives a new account what it still lacks.
+    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<(), Trouble>;
+
+    /// Moves the end.
+    async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble>;
+
+    /// Locks an account, and notes when its lease ended.
+    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), Trouble>;
+
+    /// Gets the right to end an account's sessions, here and on replicas.
+    async fn take_over(&mut self, _: &Account) -> Result<(), Trouble> {
+        Ok(())
+    }
+
+    /// Ends an account's sessions on this server.
+    async fn kill(&mut self, account: &Account) -> Result<(), Trouble>;
+
+    /// Drops an account. What it has made stays.
+    async fn remove(&mut self, account: &Account) -> Result<(), Trouble>;
+
+    /// Copies the account of one lease, or of all, to replicas that do not copy accounts themselves.
+    async fn mirror(&mut self, _: Option<&Id>) -> Result<(), Trouble> {
+        Ok(())
+    }
+}
+
+/// A session of the managing account, for leases.
+pub struct Lender {
+    server: Box<dyn Server>,
+    address: Address,
+}
+
+impl Lender {
+    /// Logs in to the database with this name, or to its replica.
+    pub async fn log_in(name: &str, database: &Database, address: &Address) -> Result<Self, Trouble> {
+        let mut server = manager(name, database, address).await?;
+        server.prepare().await?;
+        let address = address.clone();
+        Ok(Self { server, address })
+    }
+
+    /// The accounts of all leases.
+    pub async fn list(&mut self) -> Result<Vec<Account>, Trouble> {
+        Ok(self.server.leases(None).await?.1)
+    }
+
+    async fn find(&mut self, id: &Id) -> Result<Option<Account>, Trouble> {
+        Ok(self.server.leases(Some(id)).await?.1.pop())
+    }
+
+    /// Makes the account, or finishes it if the same holder has asked before.
+    pub async fn make(&mut self, new: &New<'_>) -> Result<Account, Trouble> {
+        let (now_s, mut found) = self.server.leases(Some(new.id)).await?;
+        self.check_clock(now_s, new.now_s)?;
+        let mut found = found.pop();
+        if found.is_none() {
+            let created = self.server.create(new, now_s + new.term_s).await;
+            found = self.find(new.id).await?;
+            // Otherwise another process was quicker.
+            if found.as_ref().and_then(Account::holder).is_none() {
+                created?;
+            }
+        }
+        let account = held(found, new.id, new.holder)?;
+        self.server.equip(&account, new).await?;
+        self.server.mirror(Some(new.id)).await?;
+        Ok(account)
+    }
+
+    fn check_clock(&self, its_s: u64, now_s: u64) -> Result<(), Trouble> {
+        let apart_s = its_s.abs_diff(now_s);
+        if apart_s <= CLOCK_APART_S_MAX {
+            return Ok(());
+        }
+        let way = if its_s > now_s { "ahead of" } else { "behind" };
+        let told = format!(
+            "the clock of {} is {} min {way} the cluster's",
+            self.address,
+            (apart_s + 30) / 60
+        );
+        Err(Trouble::new(told, "set that server's clock (NTP)").because("leases end by that clock"))
+    }
+
+    /// Moves the end to `term_s` from now, unless the lease is over or ends later. Returns the seconds that are left.
+    pub async fn renew(&mut self, id: &Id, holder: &Holder, term_s: u64) -> Result<u64, Trouble> {
+        let account = held(self.find(id).await?, id, holder)?;
+        let end_s = account.now_s + term_s;
+        if account.marks.end < Some(end_s) {
+            self.server.extend(&account, end_s).await?;
+        }
+        Ok(term_s.max(account.left_s()))
+    }
+
+    /// Lets nobody in any more, and ends all sessions. With a holder, only if the lease is that holder's.
+    pub async fn end(&mut self, id: &Id, holder: Option<&Holder>) -> Result<(), Trouble> {
+        let mut last = Ok(());
+        for round in 0..ROUNDS {
+            let Some(account) = self.find(id).await? else {
+                return Ok(());
+            };
+            holder.map_or(Ok(()), |holder| is_of(&account, holder))?;
+            if account.closed_for_s().is_some() {
+                return self.server.mirror(Some(id)).await;
+            }
+            // Another process may do the same just now, or a session may block the account's row. The next round sees it.
+            last = match account.is_open || account.marks.shut.is_none() {
+                true => self.server.shut(&account, account.ends_now()).await,
+                false => Ok(()),
+            };
+            if account.sessions > 0 {
+                last = last.and(self.server.take_over(&account).await);
+                last = last.and(self.server.kill(&account).await);
+            }
+            if round > 0 {
+                sleep(PAUSE * round).await;
+            }
+        }
+        last?;
+        let told = format!("sessions of lease {id} on {} do not end", self.address);
+        Err(Trouble::new(
+            told,
+            "the server may be rolling back their work; the gateway tries again",
+        ))
+    }
+
+    /// Drops the account if it has been closed for `kept_s`. Until then it keeps its name from being used again.
+    pub async fn remove(&mut self, id: &Id, kept_s: u64) -> Result<(), Trouble> {
+        let found = self.find(id).await?;
+        let Some(account) = found.filter(|account| account.closed_for_s() >= Some(kept_s)) else {
+            return Ok(());
+        };
+        match self.server.remove(&account).await {
+            Err(_) if self.find(id).await?.is_none() => Ok(()),
+            done => done,
+        }
+    }
+
+    /// Brings replicas that keep accounts of their own up to date.
+    pub async fn mirror(&mut self) -> Result<(), Trouble> {
+        self.server.mirror(None).await
+    }
+
+    /// Ends the sessions that accounts which are shut out have on a replica.
+    pub async fn clear(&mut self, replica: &mut Self) -> Result<(), Trouble> {
+        for there in replica.list().await?.iter().filter(|there| there.sessions > 0) {
+            if self.find(&there.id).await?.is_none_or(|here| here.is_open) {
+                continue;
+            }
+            self.server.take_over(there).await?;
+            // The right arrives there a moment later.
+            let mut round = 0;
+            while let Err(trouble) = replica.server.kill(there).await {
+                round += 1;
+                if round == ROUNDS {
+                    return Err(trouble);
+                }
+                sleep(PAUSE * round).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a lease, logs in with it as a program would, and drops it. Returns a warning, if there is one.
+    pub async fn try_out(&mut self, new: &New<'_>) -> Result<Option<String>, Trouble> {
+        let warning = self.server.may_lend(new.like).await?;
+        let tried = match self.make(new).await {
+            Ok(account) => log_in(&self.address, &account.name, new.password).await.map(drop),
+            Err(trouble) => Err(trouble),
+        };
+        let ended = self.end(new.id, None).await;
+        let removed = self.remove(new.id, 0).await;
+        match tried {
+            // On MySQL, `like` may be tied to the hosts of its programs.
+            Err(trouble) if trouble.fault == Fault::Login => ended.and(removed).map(|()| {
+                Some(format!(
+                    "{} does not let leases in from this machine: try one where {} may log in",
+                    self.address, new.like
+                ))
+            }),
+            tried => tried.and(ended).and(removed).map(|()| warning),
+        }
+    }
+}
+
+/// The account, if this holder still has it.
+fn held(found: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, Trouble> {
+    let account = found.filter(|account| account.left_s() > 0).ok_or_else(|| Trouble {
+        fault: Fault::Over,
+        ..Trouble::new(format!("lease {id} is over"), "start the program again")
+    })?;
+    is_of(&account, holder)?;
+    Ok(account)
+}
+
+fn is_of(account: &Account, holder: &Holder) -> Result<(), Trouble> {
+    match account.holder().is_some_and(|its| its.is(holder)) {
+        true => Ok(()),
+        false => Err(Trouble {
+            fault: Fault::Over,
+            ..Trouble::new(
+                format!("lease {} has another holder or role", account.id),
+                "symbolon lease list",
+            )
+        }),
+    }
+}
+
+/// A role names an account that is not there.
+pub(crate) fn no_account(address: &Address, like: &str) -> Trouble {
+    Trouble::new(
+        format!("{address} has no account {like}, whose rights leases are to get"),
+        "name another with symbolon lease add --like; or make it, and run the same symbolon database add again",
+    )
+}
+
+/// With the rights of an admin, a lease could keep itself alive.
+pub(crate) fn is_admin(like: &str) -> Trouble {
+    Trouble::new(
+        format!("{like} is an admin of the server, so its leases could outlive their end"),
+        "name an ordinary account with --like",
+    )
+}

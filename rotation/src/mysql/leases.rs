@@ -1,0 +1,238 @@
+//! Leases on MySQL and MariaDB. MySQL keeps the marks as the account's attributes. MariaDB has none, so each mark there is a right
+//! on a database that does not exist, such as `symbolon-7f3a12bc-end-1798166604`.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+
+use super::accounts::PLUGINS;
+use super::grants::Grant;
+use super::{Mysql, cell, name, named, quoted};
+use crate::lease::{Account, Id, Leases, Marks, New, is_admin, no_account};
+use crate::password::Password;
+use crate::server::Server;
+use crate::{Fault, Trouble};
+
+/// Letters of a holder in one mark: the name of a database has at most 64.
+const PIECE: usize = 42;
+
+/// How the marks of this managing account begin on MariaDB.
+fn prefix(manager: &str) -> String {
+    format!("{}-", manager.replace('_', "-"))
+}
+
+/// A mark on MariaDB. The managing account holds `%`, and so may give all others.
+pub(super) fn mark(manager: &str, text: &str) -> Grant {
+    Grant::on("SHOW VIEW", &format!("{}.*", name(&(prefix(manager) + text))))
+}
+
+#[async_trait]
+impl Leases for Mysql {
+    async fn prepare(&mut self) -> Result<(), Trouble> {
+        match self.is_mariadb {
+            // Otherwise a late GRANT makes a dropped account again, without a password.
+            true => self.run("SET SESSION sql_mode = 'NO_AUTO_CREATE_USER'").await,
+            false => Ok(()),
+        }
+    }
+
+    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble> {
+        if !self.is_mariadb && self.text("SELECT 0 /*!80021 + 1 */").await? != "1" {
+            let told = format!("{} cannot keep the end of a lease", self.address);
+            return Err(Trouble::new(told, "leases need MySQL 8.0.21 or later"));
+        }
+        if self.is_admin(like).await? {
+            return Err(is_admin(like));
+        }
+        let passes_on = self.all_grants(like).await?.iter().any(|grant| grant.passes_on);
+        Ok(passes_on
+            .then(|| format!("{like} may pass its rights on, so its leases can give them to accounts that stay")))
+    }
+
+    async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble> {
+        let which = match id {
+            Some(id) => format!("User = {}", quoted(&id.account(&self.user))),
+            None => format!("User LIKE {}", quoted(&format!("{}%", self.user))),
+        };
+        let accounts = match self.is_mariadb {
+            true => format!(
+                "SELECT 'account', User, IF(JSON_EXTRACT(Priv, '$.account_locked') LIKE 'true', 'Y', 'N') FROM mysql.global_priv WHERE {which}; \
+                 SELECT DISTINCT 'mark', User, Db FROM mysql.db WHERE {which} ORDER BY Db"
+            ),
+            false => format!(
+                "SELECT 'account', User, account_locked, User_attributes->>'$.metadata' FROM mysql.user WHERE {which}"
+            ),
+        };
+        let asked = format!(
+            "SELECT 'clock', UNIX_TIMESTAMP(); {accounts}; SELECT 'session', User FROM information_schema.processlist WHERE {which}"
+        );
+        let (mut now_s, mut found) = (0, BTreeMap::<String, Account>::new());
+        let prefix = prefix(&self.user);
+        for row in self.rows(&asked).await? {
+            let (user, text) = (cell(&row, 1), cell(&row, 2));
+            match (cell(&row, 0).as_str(), found.get_mut(&user)) {
+                ("clock", _) => now_s = user.parse().unwrap_or_default(),
+                // Another host of it.
+                ("account", Some(account)) => account.is_open |= text == "N",
+                ("account", None) => {
+                    let account = Id::of_account(&user, &self.user).map(|id| Account {
+                        id,
+                        name: user.clone(),
+                        sessions: 0,
+                        is_open: text == "N",
+                        marks: Marks::of_json(&cell(&row, 3)),
+                        now_s,
+                    });
+                    found.extend(account.map(|account| (user, account)));
+                }
+                ("mark", Some(Account { marks, .. })) => {
+                    match text.strip_prefix(&prefix).and_then(|mark| mark.split_once('-')) {
+                        Some(("end", at)) => marks.end = at.parse().ok(),
+                        Some(("shut", at)) => marks.shut = marks.shut.or(at.parse().ok()),
+                        Some((_, piece)) => marks.holder.get_or_insert_default().push_str(piece),
+                        None => {}
+                    }
+                }
+                ("session", Some(account)) => account.sessions += 1,
+                _ => {}
+            }
+        }
+        Ok((now_s, found.into_values().collect()))
+    }
+
+    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), Trouble> {
+        let (user, holder) = (new.id.account(&self.user), new.holder.word());
+        let hosts = self.hosts(new.like).await?;
+        let (first, _) = hosts.first().ok_or_else(|| no_account(&self.address, new.like))?;
+        let each = hosts.iter().map(|(host, plugin)| {
+            let plugin = PLUGINS
+                .into_iter()
+                .find(|known| known == plugin)
+                .unwrap_or(self.usual_plugin());
+            format!("{} {}", named(&user, host), self.identified(plugin, new.password))
+        });
+        let create = format!("CREATE USER {} PASSWORD EXPIRE NEVER", Vec::from_iter(each).join(", "));
+        if !self.is_mariadb {
+            let marks = Marks {
+                holder: Some(holder),
+                end: Some(end_s),
+                ..Marks::default()
+            };
+            return self.run(&format!("{create} ATTRIBUTE {}", quoted(&marks.json()))).await;
+        }
+        let pieces = holder.as_bytes().chunks(PIECE).enumerate();
+        let pieces = pieces.map(|(number, piece)| format!("{number}-{}", String::from_utf8_lossy(piece)));
+        let marks = pieces.chain([format!("end-{end_s}")]);
+        let marks = marks.map(|text| mark(&self.user, &text).to(&named(&user, first), false));
+        // The server runs a block to its end, also if this process dies.
+        self.run(&format!(
+            "BEGIN NOT ATOMIC {create}; {}; END",
+            Vec::from_iter(marks).join("; ")
+        ))
+        .await
+    }
+
+    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<(), Trouble> {
+        self.copy_grants(new.like, &account.name).await?;
+        self.copy_settings(new.like, &account.name).await
+    }
+
+    async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble> {
+        let (first, all) = self.with_hosts(account).await?;
+        if !self.is_mariadb {
+            let marks = Marks {
+                end: Some(end_s),
+                ..Marks::default()
+            };
+            return self
+                .run(&format!("ALTER USER {all} ATTRIBUTE {}", quoted(&marks.json())))
+                .await;
+        }
+        let [new, old] =
+            [end_s, account.marks.end.unwrap_or_default()].map(|end| mark(&self.user, &format!("end-{end}")));
+        self.run(&format!(
+            "BEGIN NOT ATOMIC {}; {}; END",
+            new.to(&first, false),
+            old.from(&first)
+        ))
+        .await
+    }
+
+    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), Trouble> {
+        let (first, all) = self.with_hosts(account).await?;
+        let lock = format!("ALTER USER {all} ACCOUNT LOCK");
+        let marks = Marks {
+            shut: Some(at_s),
+            ..Marks::default()
+        };
+        self.run(&match self.is_mariadb {
+            true => format!(
+                "BEGIN NOT ATOMIC {lock}; {}; END",
+                mark(&self.user, &format!("shut-{at_s}")).to(&first, false)
+            ),
+            false => format!("{lock} ATTRIBUTE {}", quoted(&marks.json())),
+        })
+        .await
+    }
+
+    async fn kill(&mut self, account: &Account) -> Result<(), Trouble> {
+        match self.kill_sessions(&account.name).await {
+            // On managed servers nobody may pass that right on. The account ends them itself, with a password that only we know.
+            Err(trouble) if trouble.fault == Fault::Rights && self.text("SELECT @@read_only + 0").await? == "0" => {
+                let (_, all) = self.with_hosts(account).await?;
+                let unlimited = "MAX_USER_CONNECTIONS 0 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0";
+                self.run(&format!("ALTER USER {all} WITH {unlimited}")).await?;
+                let ended = self.shut_out(&account.name, &Password::random()).await;
+                self.run(&format!("ALTER USER {all} ACCOUNT LOCK")).await.and(ended)
+            }
+            done => done,
+        }
+    }
+
+    async fn remove(&mut self, account: &Account) -> Result<(), Trouble> {
+        let (_, all) = self.with_hosts(account).await?;
+        if let Some(made) = self.defined_by(&account.name).await?.first() {
+            let told = format!("{made} runs as {}, and would fail without it", account.name);
+            return Err(Trouble::new(told, "drop it, or make it again with another DEFINER"));
+        }
+        self.run(&format!("DROP USER IF EXISTS {all}")).await
+    }
+}
+
+impl Mysql {
+    /// An account with its first host, which has the marks on MariaDB, and with all of them.
+    async fn with_hosts(&mut self, account: &Account) -> Result<(String, String), Trouble> {
+        let hosts = self.hosts(&account.name).await?;
+        let all: Vec<String> = hosts.iter().map(|(host, _)| named(&account.name, host)).collect();
+        let gone = || {
+            Trouble::new(
+                format!("{} lacks the account {}", self.address, account.name),
+                "symbolon lease list",
+            )
+        };
+        Ok((all.first().ok_or_else(gone)?.clone(), all.join(", ")))
+    }
+
+    /// The views, routines, triggers and events that run with an account's rights.
+    async fn defined_by(&mut self, account: &str) -> Result<Vec<String>, Trouble> {
+        // We see them with the rights that made them.
+        if let Some((_, roles)) = self.roles(account).await?.first() {
+            self.run(&format!("SET ROLE {roles}")).await?;
+        }
+        let definer = quoted(&format!("{account}@%"));
+        let as_definer = "AND SECURITY_TYPE = 'DEFINER'";
+        let kinds = [
+            ("view", "TABLE", as_definer),
+            ("routine", "ROUTINE", as_definer),
+            ("trigger", "TRIGGER", ""),
+            ("event", "EVENT", ""),
+        ];
+        let asked = kinds.map(|(kind, column, only)| {
+            format!(
+                "SELECT CONCAT('the {kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{kind}s \
+                 WHERE DEFINER LIKE {definer} {only}"
+            )
+        });
+        self.texts(&asked.join("; ")).await
+    }
+}

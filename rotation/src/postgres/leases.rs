@@ -1,0 +1,205 @@
+//! Leases on PostgreSQL: the end is `VALID UNTIL`, the other marks are the role's comment.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use async_trait::async_trait;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
+
+use super::Postgres;
+use crate::Trouble;
+use crate::address::Address;
+use crate::lease::{Account, Id, Leases, Marks, New, is_admin, no_account};
+
+#[async_trait]
+impl Leases for Postgres {
+    async fn prepare(&mut self) -> Result<(), Trouble> {
+        // The second line undoes what the owner of the database may have set for all sessions.
+        self.run(
+            "SET idle_session_timeout = '60s'; SET lock_timeout = '300ms'; SET jit = off; \
+             SET ROLE NONE; SET default_transaction_read_only = off; SET statement_timeout = 0",
+        )
+        .await
+    }
+
+    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble> {
+        let asked = format!(
+            "SELECT EXISTS (SELECT FROM pg_roles a WHERE (a.rolsuper OR a.rolcreaterole) AND pg_has_role(r.oid, a.oid, 'MEMBER')), \
+             pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles r WHERE rolname = {}",
+            escape_literal(like)
+        );
+        let row = self
+            .rows(&asked)
+            .await?
+            .pop()
+            .ok_or_else(|| no_account(&self.address, like))?;
+        let quoted = escape_identifier(like);
+        if row.get(0) {
+            return Err(is_admin(like));
+        }
+        if !row.get::<_, bool>(1) {
+            let told = format!("{} may not pass on the rights of {like}", self.user);
+            return Err(Trouble::new(
+                told,
+                format!("as an admin: GRANT {quoted} TO {} WITH ADMIN OPTION", self.user),
+            ));
+        }
+        Ok(row.get::<_, bool>(2).then(|| {
+            format!(
+                "{like} can log in, and PostgreSQL lets its leases change its password. Once no program needs that login: \
+                 ALTER ROLE {quoted} NOLOGIN"
+            )
+        }))
+    }
+
+    async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble> {
+        let which = match id {
+            Some(id) => format!("rolname = {}", escape_literal(&id.account(&self.user))),
+            None => format!("starts_with(rolname, {})", escape_literal(&self.user)),
+        };
+        // One row at least, for the clock.
+        let asked = format!(
+            "SELECT floor(extract(epoch FROM now()))::int8, rolname, rolcanlogin, shobj_description(r.oid, 'pg_authid'), \
+             CASE WHEN isfinite(rolvaliduntil) THEN extract(epoch FROM rolvaliduntil)::int8 END, sessions \
+             FROM (SELECT) clock LEFT JOIN pg_roles r ON {which} \
+             LEFT JOIN (SELECT usesysid, count(*) sessions FROM pg_stat_get_activity(NULL) GROUP BY 1) s ON usesysid = r.oid"
+        );
+        let rows = self.rows(&asked).await?;
+        let number = |row: &Row, column| u64::try_from(row.get::<usize, Option<i64>>(column)?).ok();
+        let now_s = rows.first().and_then(|row| number(row, 0)).unwrap_or_default();
+        let account = |row: &Row| {
+            let name = row.get::<_, Option<String>>(1)?;
+            Some(Account {
+                id: Id::of_account(&name, &self.user)?,
+                name,
+                sessions: number(row, 5).unwrap_or_default() as usize,
+                is_open: row.get(2),
+                marks: Marks {
+                    end: number(row, 4),
+                    ..Marks::of_json(row.get::<_, Option<&str>>(3).unwrap_or_default())
+                },
+                now_s,
+            })
+        };
+        Ok((now_s, rows.iter().filter_map(account).collect()))
+    }
+
+    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), Trouble> {
+        let name = new.id.account(&self.user);
+        let marks = Marks {
+            holder: Some(new.holder.word()),
+            like: Some(new.like.to_owned()),
+            ..Marks::default()
+        };
+        let asked = format!(
+            "SELECT rolconnlimit FROM pg_roles WHERE rolname = {}",
+            escape_literal(new.like)
+        );
+        let limit = self.rows(&asked).await?.pop();
+        let limit: i32 = limit.ok_or_else(|| no_account(&self.address, new.like))?.get(0);
+        let settings = self.settings_like(new.like, &name).await?;
+        let (account, like, end) = (escape_identifier(&name), escape_identifier(new.like), moment(end_s));
+        let marks = escape_literal(&marks.json());
+        // Sent together, they are one transaction. It grants nothing on tables, whose lists of rights have a limit.
+        let statements = |kept: &str| {
+            format!(
+                "CREATE ROLE {account} LOGIN PASSWORD {kept} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {like}; \
+                 COMMENT ON ROLE {account} IS {marks}; {settings}"
+            )
+        };
+        self.with_password((&name, new.password), new.like, statements).await
+    }
+
+    async fn equip(&mut self, _: &Account, _: &New<'_>) -> Result<(), Trouble> {
+        Ok(())
+    }
+
+    async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble> {
+        let name = escape_identifier(&account.name);
+        self.run(&format!("ALTER ROLE {name} VALID UNTIL {}", moment(end_s)))
+            .await
+    }
+
+    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), Trouble> {
+        let marks = Marks {
+            end: None,
+            shut: Some(at_s),
+            ..account.marks.clone()
+        };
+        let (name, marks, end) = (
+            escape_identifier(&account.name),
+            escape_literal(&marks.json()),
+            moment(at_s),
+        );
+        // Without a password and past its end, poolers that ask the server refuse it too.
+        self.run(&format!(
+            "ALTER ROLE {name} NOLOGIN PASSWORD NULL VALID UNTIL {end}; COMMENT ON ROLE {name} IS {marks}"
+        ))
+        .await
+    }
+
+    /// Only when needed: each membership slows all later statements of the managing account.
+    async fn take_over(&mut self, account: &Account) -> Result<(), Trouble> {
+        self.run(&format!("GRANT {} TO CURRENT_USER", escape_identifier(&account.name)))
+            .await
+    }
+
+    async fn kill(&mut self, account: &Account) -> Result<(), Trouble> {
+        self.terminate(&account.name).await
+    }
+
+    async fn remove(&mut self, account: &Account) -> Result<(), Trouble> {
+        let name = escape_identifier(&account.name);
+        let drop = format!("DROP ROLE IF EXISTS {name}");
+        if self.unless(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST, &drop).await? {
+            return Ok(());
+        }
+        let done = async {
+            if let Some(like) = &account.marks.like {
+                self.take_over(account).await?;
+                self.bequeath(&account.name, like).await?;
+            }
+            self.run(&drop).await
+        };
+        done.await.map_err(|trouble| Trouble {
+            next: format!(
+                "as a superuser, in each database: REASSIGN OWNED BY {0} TO …; DROP OWNED BY {0}",
+                account.name
+            ),
+            ..trouble
+        })
+    }
+}
+
+impl Postgres {
+    /// Gives all that an account owns to another one, and takes its rights, in each database where it has any.
+    async fn bequeath(&self, account: &str, heir: &str) -> Result<(), Trouble> {
+        let (name, heir) = (escape_identifier(account), escape_identifier(heir));
+        // One transaction: nothing is dropped that was not given away.
+        let statements = format!("REASSIGN OWNED BY {name} TO {heir}; DROP OWNED BY {name}");
+        let elsewhere = format!(
+            "SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database ON pg_database.oid = dbid \
+             WHERE refclassid = 'pg_authid'::regclass AND refobjid = {}::regrole AND datname <> current_database()",
+            escape_literal(&name)
+        );
+        for row in self.rows(&elsewhere).await? {
+            let address = Address {
+                name: row.get(0),
+                ..self.address.clone()
+            };
+            let mut other = Self::log_in(&address, &self.user, &self.password).await?;
+            other.prepare().await?;
+            other.run(&statements).await?;
+        }
+        self.run(&statements).await
+    }
+}
+
+/// Seconds since 1970, as `VALID UNTIL` takes them.
+fn moment(seconds: u64) -> String {
+    format!(
+        "'{}'",
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds))
+    )
+}
