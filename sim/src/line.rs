@@ -26,7 +26,7 @@ struct Line {
     client: u16,
     key: Hash,
     node: u16,
-    tls_key: Bytes,
+    boot: v1::BootKeys,
     /// When the node could last be heard, ms since the epoch.
     heard_ms: AtomicU64,
 }
@@ -53,7 +53,7 @@ impl simulation::World for Surroundings {
                 client,
                 key,
                 node,
-                tls_key: hello.boot.as_ref()?.tls_key.clone(),
+                boot: hello.boot.clone()?,
                 heard_ms: AtomicU64::default(),
             };
             Some((Arc::new(line) as _, hello))
@@ -78,8 +78,10 @@ impl simulation::Line for Line {
     }
 
     fn is_open(&self) -> bool {
-        // A node that has restarted resets the connections of its earlier boots.
-        self.net.key_of(self.node).is_none_or(|key| key == self.tls_key)
+        // A node that has restarted resets the connections of its earlier boots, and one that goes on among other nodes closes them.
+        self.net
+            .boot_of(self.node)
+            .is_none_or(|now| now.tls_key == self.boot.tls_key && now.roster_hash == self.boot.roster_hash)
     }
 
     fn received(&self) -> u64 {

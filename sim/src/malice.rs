@@ -310,7 +310,14 @@ impl Played {
                 detail: format!("they did for {ms} ms"),
             });
         }
-        self.violations.extend(check::despite_a_liar(events, LIAR));
+        // Once the liar has parted the histories of two honest nodes, a client is right to say that one of them differs.
+        let (parted, differs) = (
+            self.diverged_ms.is_some(),
+            symbolon_client::Misdeed::OtherHistory.to_string(),
+        );
+        let found = check::despite_a_liar(events, LIAR).into_iter();
+        self.violations
+            .extend(found.filter(|one| !(parted && one.detail.ends_with(&differs))));
     }
 }
 

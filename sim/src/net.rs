@@ -108,8 +108,8 @@ struct Way {
 struct Online {
     node: Arc<dyn Serve>,
     tasks: Tasks,
-    /// What tells its boots apart: an old disk makes the counter repeat.
-    tls_key: Bytes,
+    /// Its TLS key tells its boots apart: an old disk makes the counter repeat.
+    boot: v1::BootKeys,
 }
 
 struct State {
@@ -231,7 +231,7 @@ impl Net {
         let online = Online {
             node: serve,
             tasks,
-            tls_key: boot.tls_key.clone(),
+            boot: boot.clone(),
         };
         lock(&self.0.state).online.insert(node, online);
     }
@@ -245,7 +245,7 @@ impl Net {
 
     /// Whether this boot of a node is the one that can be reached.
     pub(crate) fn online(&self, node: u16, boot: &v1::BootKeys) -> bool {
-        self.key_of(node).is_some_and(|key| key == boot.tls_key)
+        self.boot_of(node).is_some_and(|now| now.tls_key == boot.tls_key)
     }
 
     /// Virtual ms since the epoch.
@@ -253,12 +253,9 @@ impl Net {
         self.0.epoch.elapsed_ms()
     }
 
-    /// The TLS key of a node that can be reached.
-    pub(crate) fn key_of(&self, node: u16) -> Option<Bytes> {
-        lock(&self.0.state)
-            .online
-            .get(&node)
-            .map(|online| online.tls_key.clone())
+    /// The boot of a node that can be reached.
+    pub(crate) fn boot_of(&self, node: u16) -> Option<v1::BootKeys> {
+        lock(&self.0.state).online.get(&node).map(|online| online.boot.clone())
     }
 
     /// Whether messages get from a client to a node and back.

@@ -284,11 +284,14 @@ fn what_too_few_nodes_hold_is_reported_as_missing_and_the_rest_goes_on() {
             assert!(cluster.eventually(WITHIN, lacks(node)).await, "node {node}");
         }
         let refused = agent.client().get(&KEY.path(), None, "").await.unwrap_err();
-        assert_eq!(refused.code, Code::NoValidFragment, "{refused}");
+        assert_eq!(refused.to_string().matches("holds no fragment").count(), 2, "{refused}");
         assert!(agent.put(KEY, Level::Full).await);
         agent.client().get(&KEY.path(), None, "").await.unwrap();
     };
-    simulate(1, None, play).unwrap();
+    simulate(1, None, async {
+        tokio::time::timeout(WITHIN * 10, play).await.unwrap()
+    })
+    .unwrap();
 }
 
 /// A new node knows none of them, and must not believe what an old copy of a disk says.
