@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
+.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-approvals demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup:
@@ -31,6 +31,10 @@ demo-rotation: build
 # Database accounts that end with their programs, from two gateways of which one is killed.
 demo-leases: build
 	PATH=$(CURDIR)/target/debug:$$PATH clients/leases/demo
+
+# An agent that waits for a person, a right that ends by itself, and a running program that is suspended.
+demo-approvals: build
+	PATH=$(CURDIR)/target/debug:$$PATH clients/approvals/demo
 
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup

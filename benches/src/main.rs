@@ -18,6 +18,7 @@ mod outages;
 mod plot;
 mod rows;
 mod table;
+mod waiting;
 
 use clap::{Parser, ValueEnum};
 use load::LoadError;
@@ -47,7 +48,7 @@ struct Cli {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "etcd,clients,open,scale,dealers,logins,leases,failover,buffered"
+        default_value = "etcd,clients,open,scale,dealers,logins,leases,waiting,failover,buffered"
     )]
     rows: Vec<Rows>,
     /// Connected clients, each with one operation in flight
@@ -59,7 +60,7 @@ struct Cli {
     /// Reads a second of the open loop
     #[arg(long, default_value_t = 1000)]
     rate: u32,
-    /// Connected agents of the open loop
+    /// Connected agents of the open loop, and those that wait
     #[arg(long, default_value_t = 1000)]
     agents: usize,
     /// How often the leader is killed
@@ -96,6 +97,8 @@ enum Rows {
     Logins,
     /// Accounts for one run, on PostgreSQL
     Leases,
+    /// Reads beside programs that wait for approvals
+    Waiting,
     /// Reads at a fixed rate from many connected agents
     Open,
     /// The leader killed again and again
@@ -168,6 +171,9 @@ async fn run(cli: &Cli) -> Result<(), BenchError> {
     }
     if chosen(Rows::Leases) {
         bench.leases().await?;
+    }
+    if chosen(Rows::Waiting) {
+        bench.waiting().await?;
     }
     if chosen(Rows::Scale) {
         bench.scale().await?;

@@ -15,7 +15,8 @@ use crate::verbs;
     after_help = "Example:\n  symbolon dev                       # a cluster on this machine, in one terminal\n  \
                   symbolon put prod/stripe/key @key  # in another\n  symbolon get prod/stripe/key --reveal\n\n\
                   Exit codes: 0 ok, 1 failure, 2 usage, 3 identity not accepted, 4 denied by policy,\n\
-                  6 sealed or no quorum, 7 not found, 8 conflict, 9 verification failed, 10 timeout, 11 outcome unknown."
+                  5 approval missing, 6 sealed or no quorum, 7 not found, 8 conflict, 9 verification failed,\n\
+                  10 timeout, 11 outcome unknown."
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -25,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 /// The verbs as `--help` shows them: what people need every day comes first.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Secrets",
         &[
@@ -39,12 +40,15 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Who may do what",
-        &["access", "policy", "agent", "join", "allow", "issuer", "identity"],
+        &[
+            "access", "policy", "agent", "join", "allow", "approve", "issuer", "identity",
+        ],
     ),
+    ("Who did what", &["audit", "notify"]),
     (
         "Clusters",
         &[
-            "dev", "demo", "status", "doctor", "audit", "init", "node", "operator", "ceremony", "command",
+            "dev", "demo", "status", "doctor", "init", "node", "operator", "ceremony", "command",
         ],
     ),
     ("Help", &["explain", "completions", "man", "help"]),
@@ -121,6 +125,10 @@ pub(crate) enum Verb {
     Issuer(verbs::issuer::Issuer),
     /// Let an agent, a repository's jobs or a pod read secrets
     Allow(Box<verbs::allow::Allow>),
+    /// See who waits for an approval; give one for a time, or refuse
+    Approve(verbs::approve::Approve),
+    /// Tell a chat of missing approvals, alerts and operators' changes
+    Notify(verbs::notify::Notify),
     /// Add a database for leases and rotations
     #[command(subcommand)]
     Database(verbs::rotation::databases::Databases),

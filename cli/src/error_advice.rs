@@ -68,6 +68,9 @@ pub(crate) fn advice(code: Code) -> &'static str {
         Code::LeaseOver => {
             "An operator has revoked it, or no gateway could renew it within its term. Start the program again; `symbolon run --restart` does so by itself."
         }
+        Code::ApprovalMissing => {
+            "The approvers see this attempt in `symbolon approve`. Run the command again with `--wait 10m` and a `--purpose`: it goes on once they agree."
+        }
         Code::TooManyCommands => {
             "Wait: a command stops counting when it expires, mostly two minutes after it was made. Spread heavy writing over several principals."
         }

@@ -20,6 +20,7 @@ mod habits;
 mod limits;
 mod names;
 mod output;
+mod passphrase;
 mod platforms;
 mod progress;
 mod runs;
@@ -28,8 +29,10 @@ mod settings;
 mod systemd;
 mod text;
 mod times;
+mod upgrade;
 mod values;
 mod verbs;
+mod waiting;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

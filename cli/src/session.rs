@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use symbolon_client::{Client, Endpoint, Identity, Options, Unsealer};
@@ -18,6 +18,9 @@ use crate::failure::{Error, local};
 use crate::output::say;
 use crate::progress::while_waiting;
 use crate::settings::{Readers, Settings, replace_file};
+
+/// If it is set, the platform's token is shown beside the identity.
+const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
 
 /// Fails within a run, which hides the user's login, configuration and logs.
 pub(crate) fn outside_of_runs() -> Result<(), Error> {
@@ -59,21 +62,32 @@ pub(crate) fn identity(settings: &Settings) -> Result<Arc<Identity>, Error> {
             None => told.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
     })?;
-    Ok(Arc::new(Identity::load(path)?))
+    let mut tokens = None;
+    if std::env::var_os(SHOW_TOKEN).is_some_and(|value| !value.is_empty() && value != "0") {
+        let none = || {
+            local(format!("{SHOW_TOKEN} is set, and the platform has given no token")).next("see docs/logins/README.md")
+        };
+        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(none)?);
+    }
+    crate::passphrase::open(path, |identity| {
+        tokens.into_iter().fold(identity, Identity::with_tokens)
+    })
 }
 
 /// Connects, and caches the roster. `--timeout` limits all requests together, from now on.
 pub(crate) async fn connect(settings: &Settings) -> Result<Client, Error> {
-    connect_until(settings, Instant::now().checked_add(settings.timeout)).await
+    connect_within(settings, Some(settings.timeout)).await
 }
 
 /// As [`connect`], for operations that may take long, such as reading a log: `--timeout` limits each answer.
 pub(crate) async fn connect_for_long(settings: &Settings) -> Result<Client, Error> {
-    connect_until(settings, None).await
+    connect_within(settings, None).await
 }
 
-async fn connect_until(settings: &Settings, until: Option<Instant>) -> Result<Client, Error> {
+async fn connect_within(settings: &Settings, within: Option<Duration>) -> Result<Client, Error> {
     let (endpoint, identity) = (endpoint(settings)?, identity(settings)?);
+    // After the passphrase was typed.
+    let until = within.and_then(|within| Instant::now().checked_add(within));
     let cache = roster_file(settings, &endpoint);
     let cached = cached_roster(&cache);
     let known = cached.clone();

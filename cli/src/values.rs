@@ -112,7 +112,7 @@ fn restore_echo_on_interrupt() {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let interrupted = runtime.is_ok_and(|runtime| runtime.block_on(tokio::signal::ctrl_c()).is_ok());
-        if interrupted {
+        if interrupted && !crate::child::signals::are_watched() {
             // The program ends now, so an error has no consequence.
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &before);
             eprintln!();
@@ -131,9 +131,18 @@ impl Hidden {
     }
 
     pub(crate) fn ask(&self, text: &str) -> Result<Zeroizing<String>, Error> {
-        rpassword::prompt_password(text)
-            .map(Zeroizing::new)
-            .map_err(|error| local(format!("the prompt: {error}")))
+        let asking = || -> io::Result<_> {
+            // The library asks before it turns the echo off, so a password manager's answer would show.
+            let terminal = File::open("/dev/tty")?;
+            let before = tcgetattr(&terminal)?;
+            let mut quiet = before.clone();
+            quiet.local_flags.remove(LocalFlags::ECHO);
+            tcsetattr(&terminal, SetArg::TCSANOW, &quiet)?;
+            let typed = rpassword::prompt_password(text).map(Zeroizing::new);
+            tcsetattr(&terminal, SetArg::TCSANOW, &before)?;
+            typed
+        };
+        asking().map_err(|error| local(format!("the prompt: {error}")))
     }
 }
 

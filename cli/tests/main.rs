@@ -8,6 +8,7 @@
 )]
 
 mod agents;
+mod approvals;
 mod audit_proofs;
 mod command_line;
 mod commands;

@@ -178,7 +178,13 @@ impl Error {
     /// Converts a node's error. The text is cut and stripped of control characters, because it goes to a terminal.
     pub(crate) fn from_node(node: u16, error: v1::Error) -> Self {
         let audit = error.audit_index.checked_sub(1).map(|index| (node, index));
-        Self::from_words(error.code, &error.message, error.because, &error.next, audit)
+        let is_unapproved = error.code == Code::Denied as u32 && error.approvals_missing > 0;
+        let code = if is_unapproved {
+            Code::ApprovalMissing as u32
+        } else {
+            error.code
+        };
+        Self::from_words(code, &error.message, error.because, &error.next, audit)
     }
 
     /// Converts the refusal that apply recorded for a command.
@@ -286,6 +292,7 @@ mod tests {
                 next: "symbolon grant request prod/stripe/key".to_owned(),
                 audit_index: 48_214,
                 state_index: 7,
+                approvals_missing: 0,
             },
         );
         assert_eq!(

@@ -18,6 +18,7 @@
 
 use crate::error::Error;
 use crate::limits::IDENTITY_FILE_BYTES_MAX;
+use crate::passphrase;
 use crate::tokens::Tokens;
 use pem_rfc7468::LineEnding;
 use rand::CryptoRng;
@@ -49,6 +50,12 @@ const JOB: &str = "spiffe://symbolon.invalid/job";
 /// An identity file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
+    /// Its key has a passphrase, and none was given or a wrong one.
+    #[error("{} opens only with its passphrase", path.display())]
+    Locked {
+        /// The file.
+        path: PathBuf,
+    },
     /// Reading or writing failed.
     #[error("{} cannot be {doing}: {source}", path.display())]
     Io {
@@ -207,10 +214,16 @@ impl Identity {
     /// [`IdentityError::Key`] if no key can be made.
     pub fn of_job(tokens: Arc<dyn Tokens>, rng: &mut (impl CryptoRng + ?Sized)) -> Result<Self, IdentityError> {
         let identity = Self::generate(JOB, rng).map_err(|_| IdentityError::Key)?;
-        Ok(Self {
+        Ok(identity.with_tokens(tokens))
+    }
+
+    /// Shows its platform's token beside its key, as a second factor: policies see it as `context.platform`.
+    #[must_use]
+    pub fn with_tokens(self, tokens: Arc<dyn Tokens>) -> Self {
+        Self {
             tokens: Some(tokens),
-            ..identity
-        })
+            ..self
+        }
     }
 
     /// The same key under another id: the one that is registered for its name.
@@ -265,6 +278,14 @@ impl Identity {
     /// # Errors
     /// [`IdentityError`] names the defect, and never shows the file's content.
     pub fn load(path: &Path) -> Result<Self, IdentityError> {
+        Self::unlock(path, || None)
+    }
+
+    /// As [`Self::load`]. If the key has a passphrase, it calls `ask` until that gives the right one, or none.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn unlock(path: &Path, ask: impl FnMut() -> Option<SecretBytes>) -> Result<Self, IdentityError> {
         let io = |source| IdentityError::Io {
             path: path.to_owned(),
             doing: "read",
@@ -297,10 +318,10 @@ impl Identity {
             let path = path.to_owned();
             return Err(IdentityError::TooLarge { path, bytes });
         }
-        Self::from_text(&text, path)
+        Self::from_text(&text, path, ask)
     }
 
-    fn from_text(text: &str, path: &Path) -> Result<Self, IdentityError> {
+    fn from_text(text: &str, path: &Path, ask: impl FnMut() -> Option<SecretBytes>) -> Result<Self, IdentityError> {
         let field = |field| IdentityError::Field {
             path: path.to_owned(),
             field,
@@ -322,9 +343,13 @@ impl Identity {
         let key = Zeroizing::new(form.key.lines().map(str::trim_end).collect::<Vec<_>>().join("\n"));
         let (label, der) = pem_rfc7468::decode_vec(key.as_bytes()).map_err(|_| field("key"))?;
         let der = SecretBytes::from_vec(der);
-        if label != PEM_LABEL {
-            return Err(field("key"));
-        }
+        let der = match label {
+            PEM_LABEL => der,
+            passphrase::LABEL => std::iter::from_fn(ask)
+                .find_map(|typed| passphrase::unlock(&der, &typed))
+                .ok_or_else(|| IdentityError::Locked { path: path.to_owned() })?,
+            _ => return Err(field("key")),
+        };
         let key = SigningKey::from_pkcs8_der(der.expose()).map_err(|_| field("key"))?;
         Self::assemble(PrincipalId(id), name, key, client_secret)
     }
@@ -334,6 +359,19 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::Exists`], [`IdentityError::Io`] or [`IdentityError::Key`].
     pub fn save(&self, path: &Path, overwrite: Overwrite) -> Result<(), IdentityError> {
+        self.save_with(path, overwrite, None)
+    }
+
+    /// As [`Self::save`]; a passphrase encrypts the key.
+    ///
+    /// # Errors
+    /// As [`Self::save`].
+    pub fn save_with(
+        &self,
+        path: &Path,
+        overwrite: Overwrite,
+        passphrase: Option<&SecretBytes>,
+    ) -> Result<(), IdentityError> {
         let io = |source: io::Error| match source.kind() {
             io::ErrorKind::AlreadyExists => IdentityError::Exists { path: path.to_owned() },
             _ => IdentityError::Io {
@@ -342,7 +380,7 @@ impl Identity {
                 source,
             },
         };
-        let text = self.to_text()?;
+        let text = self.to_text(passphrase)?;
         let write = |to: &Path| -> io::Result<()> {
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
             let written = file
@@ -369,10 +407,16 @@ impl Identity {
         })
     }
 
-    fn to_text(&self) -> Result<Zeroizing<String>, IdentityError> {
+    fn to_text(&self, passphrase: Option<&SecretBytes>) -> Result<Zeroizing<String>, IdentityError> {
         let der = self.key.to_pkcs8_der().map_err(|_| IdentityError::Key)?;
-        let pem =
-            pem_rfc7468::encode_string(PEM_LABEL, LineEnding::LF, der.expose()).map_err(|_| IdentityError::Key)?;
+        let (label, der) = match passphrase {
+            Some(typed) => (
+                passphrase::LABEL,
+                passphrase::lock(&der, typed).ok_or(IdentityError::Key)?,
+            ),
+            None => (PEM_LABEL, der),
+        };
+        let pem = pem_rfc7468::encode_string(label, LineEnding::LF, der.expose()).map_err(|_| IdentityError::Key)?;
         let pem = Zeroizing::new(pem);
         let secret = Zeroizing::new(hex::encode(self.client_secret.expose()));
         Ok(Zeroizing::new(format!(

@@ -40,11 +40,13 @@ pub mod limits;
 mod link;
 mod metadata;
 mod node;
+mod passphrase;
 mod query;
 mod random;
 mod read;
 mod reply;
 mod resolve;
+mod rights;
 mod round;
 mod session;
 #[cfg(feature = "simulation")]
@@ -72,6 +74,8 @@ pub use query::{AuditPage, AuditRange};
 #[cfg(feature = "evidence")]
 pub use read::KeyMaterial;
 pub use read::{Opened, Receipt};
+pub use resolve::Intent;
+pub use rights::Rights;
 pub use submit::{Level, Submitted};
 pub use symbolon_wire::change::ChangeKind;
 pub use symbolon_wire::{Code, v1};

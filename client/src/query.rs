@@ -61,6 +61,9 @@ macro_rules! alike {
 }
 
 of_kind! {
+    v1::RightsReply = Rights;
+    v1::AttemptsReply = Attempts;
+    v1::HoldersReply = Holders;
     v1::ListReply = List;
     v1::MetadataReply = Metadata;
     v1::PoliciesReply = Policies;
@@ -81,6 +84,7 @@ of_kind! {
 }
 
 alike! {
+    v1::HoldersReply;
     v1::ListReply;
     v1::MetadataReply;
     v1::PoliciesReply;
@@ -347,6 +351,15 @@ impl Client {
     /// The status of each node, by ascending index.
     pub async fn status(&self) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
         self.inner().status().await
+    }
+
+    /// The number of entries in one node's audit log. Asking leaves none.
+    ///
+    /// # Errors
+    /// The node's own errors.
+    pub async fn audit_size(&self, node: u16) -> Result<u64, Error> {
+        let status: v1::StatusReply = self.inner().ask_node(node, Kind::Status(v1::StatusRequest {})).await?;
+        Ok(status.audit_size)
     }
 
     /// A part of one node's audit log.

@@ -13,7 +13,8 @@ use symbolon_wire::{Code, v1};
 /// What a client wants to do at a path. When it looks up the path, nodes decide whether it may, and log the decision.
 #[derive(Debug, Clone, Copy)]
 #[repr(u32)]
-pub(crate) enum Intent {
+#[expect(missing_docs, reason = "they are the actions of policies")]
+pub enum Intent {
     Write = 1,
     Delete = 2,
     Undelete = 3,
@@ -53,11 +54,21 @@ pub(crate) struct Resolved {
 impl Inner {
     /// Looks up `path` at t nodes, which must agree.
     pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, change: Intent) -> Result<Resolved, Error> {
+        self.resolve_for(path, change, "").await
+    }
+
+    pub(crate) async fn resolve_for(
+        self: &Arc<Self>,
+        path: &Path,
+        change: Intent,
+        purpose: &str,
+    ) -> Result<Resolved, Error> {
         let asking = |_, min_index| {
             Kind::Resolve(v1::ResolveRequest {
                 path: path.as_str().to_owned(),
                 min_index,
                 action: change as u32,
+                purpose: purpose.to_owned(),
             })
         };
         let reply: v1::ResolveReply = self.agreed(&what(path), asking).await?;
@@ -79,6 +90,7 @@ impl Inner {
             path: path.as_str().to_owned(),
             min_index: 0,
             action: Intent::Write as u32,
+            purpose: String::new(),
         });
         let (node, reply): (u16, v1::ResolveReply) = self.first(&what(path), kind).await?;
         if reply.principal != self.net.identity.principal().bytes().as_slice() {

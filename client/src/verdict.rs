@@ -8,9 +8,9 @@ use symbolon_wire::Code;
 /// Whether a refusal is about the request; all others are about the node.
 pub(crate) fn about_the_request(code: Code) -> bool {
     use Code::{
-        BadDealing, BadPath, BadPolicy, BadSession, BadSignature, CasRequired, Conflict, Denied, EpochChanged, Exists,
-        Expired, Malformed, NonceReused, NotFound, TooFewSignatures, TooLarge, TooManyCommands, UnknownKey,
-        UnknownVersion, WrongCluster,
+        ApprovalMissing, BadDealing, BadPath, BadPolicy, BadSession, BadSignature, CasRequired, Conflict, Denied,
+        EpochChanged, Exists, Expired, Malformed, NonceReused, NotFound, TooFewSignatures, TooLarge, TooManyCommands,
+        UnknownKey, UnknownVersion, WrongCluster,
     };
     matches!(
         code,
@@ -18,6 +18,7 @@ pub(crate) fn about_the_request(code: Code) -> bool {
             | UnknownKey
             | BadPath
             | Denied
+            | ApprovalMissing
             | NotFound
             | TooLarge
             | WrongCluster

@@ -25,7 +25,11 @@ impl Caller {
         let registered = query::principal_by_key(scene.view, client_key, later_clock(scene))?;
         let subject = match (registered, login) {
             (None, Some(login)) => login.subject(scene)?,
-            (registered, _) => registered,
+            (Some(registered), Some(login)) => Some(Subject {
+                platform: login.subject(scene)?.map(|job| job.platform).unwrap_or_default(),
+                ..registered
+            }),
+            (registered, None) => registered,
         };
         Ok(subject.map(|subject| Self {
             subject,

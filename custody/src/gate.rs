@@ -14,12 +14,14 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
 use symbolon_logins::job;
 use symbolon_policy::{Action, Decision, PolicyRef, PolicySet, PrincipalKind};
+use symbolon_state::approvals::APPROVABLE;
 use symbolon_state::query::{self, visible};
 use symbolon_state::records::{PrincipalRecord, VersionRecord, VersionState};
 use symbolon_state::{Access, Fault, LocalContext, Subject, View, levels};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::path::Path;
+use symbolon_wire::rights::{ALERT, MISSING_MAX};
 use symbolon_wire::v1::AuditLeaf;
 use symbolon_wire::{Code, audit};
 
@@ -65,6 +67,8 @@ pub struct Asker<'a> {
     pub request_hash: &'a Hash,
     /// The purpose that the client states.
     pub purpose: &'a str,
+    /// How many different secrets its key has asked this node for in this hour.
+    pub secrets: u32,
 }
 
 /// What a decision is based on, besides the request.
@@ -102,6 +106,8 @@ pub struct Refusal {
     pub because: Vec<String>,
     /// What the client can do.
     pub next: String,
+    /// With [`Code::ApprovalMissing`]: how many more people must approve.
+    pub missing: u32,
 }
 
 impl Refusal {
@@ -111,6 +117,7 @@ impl Refusal {
             message: message.into(),
             because: Vec::new(),
             next: next.into(),
+            missing: 0,
         }
     }
 }
@@ -145,6 +152,17 @@ impl Ruling {
             Verdict::Answer(caller) => Some(caller),
             Verdict::Release(_) | Verdict::Refuse(_) => None,
         }
+    }
+
+    /// Its entry and the approvals that it lacks, if people should hear of it.
+    pub fn news(&self) -> Option<(AuditLeaf, u32)> {
+        let missing = if let Verdict::Refuse(refusal) = &self.verdict {
+            refusal.missing
+        } else {
+            0
+        };
+        (missing > 0 || self.leaf.policies.iter().any(|line| line.starts_with(ALERT)))
+            .then(|| (self.leaf.clone(), missing))
     }
 
     /// Whether it is a refusal.
@@ -308,13 +326,14 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
             return Ok(refuse(leaf, refusal));
         }
     };
-    let decision = ask(scene, asker, &subject, Action::Read, Some(path), false, None);
-    note(&mut leaf, &decision);
+    let access = access(scene, asker, &subject, Action::Read, Some(path), false);
+    let decision = access.decide(scene.policies);
+    note(&mut leaf, scene, &access, &decision);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
     let allowed = allowed || symbolon_sabotage::Bug::PolicyNotAskedAtRelease.on();
     if !allowed {
-        return Ok(refuse(leaf, denied(&subject, Action::Read, path, &decision)));
+        return Ok(refuse(leaf, denied(scene, &access, &decision)));
     }
     Ok(match find(scene, &subject, &parsed, version)? {
         Some((secret, record)) => {
@@ -343,42 +362,40 @@ pub fn rule_answer(
     {
         return Ok(refuse(leaf, Refusal::new(Code::BadPath, error.to_string(), "")));
     }
-    let decision = match action {
-        Action::Write => ask_either_way(scene, asker, &caller.subject, path)?,
-        _ => ask(scene, asker, &caller.subject, action, path, folder, None),
-    };
-    note(&mut leaf, &decision);
+    let mut access = access(scene, asker, &caller.subject, action, path, folder);
+    if action == Action::Write && query::feature_level(scene.view)? >= levels::METADATA {
+        access.cas = Some(true);
+    }
+    let mut decision = access.decide(scene.policies);
+    // Before a write, nobody knows whether its author will state the version that it follows. A principal that may write
+    // in either way may therefore learn what it needs for the write. Apply decides about the write itself.
+    if !decision.allowed() && access.cas.is_some() {
+        let unstated = Access {
+            cas: Some(false),
+            ..access
+        }
+        .decide(scene.policies);
+        decision = Some(unstated).filter(Decision::allowed).unwrap_or(decision);
+    }
+    note(&mut leaf, scene, &access, &decision);
     if !decision.allowed() {
-        return Ok(refuse(
-            leaf,
-            denied(&caller.subject, action, path.unwrap_or("the cluster"), &decision),
-        ));
+        return Ok(refuse(leaf, denied(scene, &access, &decision)));
     }
     Ok(allow(leaf, Verdict::Answer(Box::new(caller))))
 }
 
-/// Before a write, nobody knows whether its author will state the version that it follows. A principal that may write
-/// in either way may therefore learn what it needs for the write. Apply decides about the write itself.
-fn ask_either_way(
-    scene: &Scene<'_>,
-    asker: &Asker<'_>,
-    subject: &Subject,
-    path: Option<&str>,
-) -> Result<Decision, Fault> {
-    let ask = |cas| ask(scene, asker, subject, Action::Write, path, false, cas);
-    if query::feature_level(scene.view)? < levels::METADATA {
-        return Ok(ask(None));
-    }
-    let stated = ask(Some(true));
-    if stated.allowed() {
-        return Ok(stated);
-    }
-    Ok(Some(ask(Some(false))).filter(Decision::allowed).unwrap_or(stated))
+/// Whether `caller` may do `action` on the cluster, without a record.
+pub fn may(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action) -> bool {
+    access(scene, asker, &caller.subject, action, None, false)
+        .decide(scene.policies)
+        .allowed()
 }
 
 /// Whether `caller` may also do `action` at `path`. Used for each entry of a listing, without a record of its own.
 pub fn shown(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action, path: &str, folder: bool) -> bool {
-    ask(scene, asker, &caller.subject, action, Some(path), folder, None).allowed()
+    access(scene, asker, &caller.subject, action, Some(path), folder)
+        .decide(scene.policies)
+        .allowed()
 }
 
 /// How a clock differs from the time that t nodes' clocks show, if a node with it releases nothing.
@@ -499,52 +516,61 @@ fn clip(text: &str) -> String {
     clipped
 }
 
-fn ask(
+fn access<'a>(
     scene: &Scene<'_>,
-    asker: &Asker<'_>,
-    subject: &Subject,
+    asker: &Asker<'a>,
+    subject: &'a Subject,
     action: Action,
-    path: Option<&str>,
+    path: Option<&'a str>,
     folder: bool,
-    cas: Option<bool>,
-) -> Decision {
+) -> Access<'a> {
+    // Policies see no more of it than the audit log keeps.
+    let purpose = asker.purpose.get(..asker.purpose.floor_char_boundary(TEXT_BYTES_MAX));
     let local = LocalContext {
         time_ms: scene.local_time_ms,
         source: asker.source,
         tls_group: asker.tls_group,
         client_key: asker.client_key,
+        purpose: purpose.unwrap_or_default(),
+        secrets: asker.secrets,
     };
-    let access = Access {
+    Access {
         subject,
         action,
         path,
         folder,
         log_time_ms: scene.log_time_ms,
-        cas,
+        cas: None,
         local: Some(local),
-    };
-    access.decide(scene.policies)
-}
-
-fn note(leaf: &mut AuditLeaf, decision: &Decision) {
-    leaf.policies.extend(deciding(decision.determining()));
-    leaf.inputs_digest = Bytes::copy_from_slice(decision.inputs_digest());
-}
-
-/// The policies that decided, one line each, as many as a leaf has room for.
-fn deciding(policies: &[PolicyRef]) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut bytes = 0;
-    for policy in policies {
-        let line = policy.to_string();
-        bytes += line.len();
-        if bytes > POLICIES_BYTES_MAX {
-            lines.push(format!("and {} more", policies.len() - lines.len()));
-            break;
-        }
-        lines.push(line);
     }
-    lines
+}
+
+/// Notes what has decided, one line each, as many as a leaf has room for.
+fn note(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) {
+    // A change that is allowed is flagged when it is applied.
+    let alerts = decision
+        .alerts()
+        .iter()
+        .filter(|_| !(access.action.at_apply() && decision.allowed()));
+    let approvals = decision
+        .heeds_approvals()
+        .then(|| access.counted(scene.policies).yes)
+        .into_iter()
+        .flatten();
+    let mut lines = alerts
+        .map(|text| format!("{ALERT}{text}"))
+        .chain(approvals.map(|one| format!("approved by {}", one.approver_name)))
+        .chain(decision.risk_in_words())
+        .chain(decision.determining().iter().map(PolicyRef::to_string));
+    let mut bytes = 0;
+    while let Some(line) = lines.next() {
+        bytes += line.len();
+        leaf.policies.push(match bytes > POLICIES_BYTES_MAX {
+            true => format!("and {} more", 1 + lines.by_ref().count()),
+            false => line,
+        });
+    }
+    leaf.inputs_digest = Bytes::copy_from_slice(decision.inputs_digest());
 }
 
 fn find(
@@ -572,9 +598,57 @@ fn not_found(path: &str, version: u64) -> Refusal {
     Refusal::new(Code::NotFound, message, format!("symbolon history {path}"))
 }
 
-fn denied(subject: &Subject, action: Action, path: &str, decision: &Decision) -> Refusal {
+/// The refusal if approvals would change the decision.
+fn unapproved(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Option<Refusal> {
+    if !decision.heeds_approvals() || access.subject.kind == PrincipalKind::Job || !APPROVABLE.contains(&access.action)
+    {
+        return None;
+    }
+    let missing = (1..=MISSING_MAX).find(|more| access.decide_if_approved(scene.policies, *more).allowed())?;
+    let (name, action, path) = (&access.subject.record.name, access.action.name(), access.path?);
+    let counted = access.counted(scene.policies);
+    if let Some(no) = counted.no {
+        return Some(Refusal {
+            because: vec![format!("{} has refused: {}", no.approver_name, no.reason)],
+            ..Refusal::new(
+                Code::Denied,
+                format!("{name} may not {action} {path}"),
+                "ask that person, or try again later",
+            )
+        });
+    }
+    let more = if counted.yes.is_empty() { "" } else { " more" };
+    let who = if missing == 1 {
+        "person approves"
+    } else {
+        "people approve"
+    };
+    let told = format!("{name} may {action} {path} once {missing}{more} {who} it");
+    Some(Refusal {
+        missing,
+        because: decision.risk_in_words().into_iter().collect(),
+        ..Refusal::new(
+            Code::ApprovalMissing,
+            told,
+            "approvers see it in symbolon approve; to wait for them, add --wait 10m --purpose TEXT",
+        )
+    })
+}
+
+fn denied(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Refusal {
+    if let Some(refusal) = unapproved(scene, access, decision) {
+        return refusal;
+    }
+    let Access {
+        subject, action, path, ..
+    } = *access;
+    let is_suspended = subject
+        .suspension(path.unwrap_or_default(), scene.log_time_ms)
+        .is_some();
+    let path = path.unwrap_or("the cluster");
     let path = if path.is_empty() { "/" } else { path };
     let next = match action {
+        _ if is_suspended => "ask an operator: symbolon agent resume",
         _ if subject.kind == PrincipalKind::Job && action.at_apply() => {
             "a job that logs in with a token can only read; to write, it needs its own key: symbolon agent invite"
         }
@@ -595,6 +669,7 @@ fn denied(subject: &Subject, action: Action, path: &str, decision: &Decision) ->
         message: format!("{} may not {} {path}", subject.record.name, action.name()),
         because,
         next: next.to_owned(),
+        missing: 0,
     }
 }
 

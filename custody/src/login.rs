@@ -127,7 +127,10 @@ pub fn log_in(
         tenant: roster.first_tenant,
         threshold: roster.threshold,
     };
-    if scene.policies.names_job(&login.job.groups) {
+    // Beside a registered key, a token is a second factor and needs no policy of its own.
+    if scene.policies.names_job(&login.job.groups)
+        || symbolon_state::query::principal_by_key(scene.view, client_key, later_clock(scene))?.is_some()
+    {
         return Ok(Ok(login));
     }
     Ok(Err(NotIn::Unnamed {
@@ -177,6 +180,9 @@ impl Login {
                 ..PrincipalRecord::default()
             },
             claims: Arc::clone(&self.job.claims),
+            platform: self.job.groups.clone(),
+            approvals: Vec::new(),
+            suspensions: Vec::new(),
         }))
     }
 

@@ -15,7 +15,13 @@ use symbolon_wire::v1;
 /// A refusal as the client sees it, with its index in the audit log and the state that it is based on.
 pub fn refused(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     v1::Error {
-        code: refusal.code as u32,
+        // Released clients know only a denial.
+        code: if refusal.missing > 0 {
+            symbolon_wire::Code::Denied
+        } else {
+            refusal.code
+        } as u32,
+        approvals_missing: refusal.missing,
         message: refusal.message,
         because: refusal.because,
         next: refusal.next,

@@ -103,6 +103,8 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::Remove(_)
             | Payload::Rekey(_)
             | Payload::Suspend(_)
+            | Payload::Approve(_)
+            | Payload::Limit(_)
             | Payload::Change(_)
             | Payload::SetOperators(_)
             | Payload::GoOn(_)
@@ -147,6 +149,8 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                         ..v1::ChangePrincipal::default()
                     }),
                     Payload::SetOperators(v1::SetOperators::default()),
+                    Payload::Approve(v1::ApproveAccess::default()),
+                    Payload::Limit(v1::LimitPrincipal::default()),
                     Payload::GoOn(v1::GoOn::default()),
                     Payload::LoseNode(v1::LoseNode::default()),
                     Payload::Invite(v1::InvitePrincipal::default()),

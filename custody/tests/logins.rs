@@ -264,3 +264,35 @@ fn a_login_ends_with_its_token_its_key_and_its_platform() {
 fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
+
+#[test]
+fn beside_a_registered_key_a_token_is_a_second_factor_and_gives_no_rights_of_its_own() {
+    let own = key("k1", 1);
+    let mut stage = stage(github(&[&own]));
+    let (agent, cluster) = (stage.agent.fingerprint(), stage.world.roster.cluster);
+    let claims = claims(&stage).replace(
+        &audience::of_client(cluster, &JOB),
+        &audience::of_client(cluster, &agent),
+    );
+    let token = own.token(&claims);
+    let login = stage.with(&stage.ask(), |scene, _| {
+        log_in(scene, &stage.world.roster, &agent, &token).unwrap().unwrap()
+    });
+    let both = Ask {
+        login: Some(login),
+        ..stage.ask()
+    };
+    stage.refused(&both, PATH, 0);
+
+    let policies = r#"
+        @id("new-data") @points("35") permit(principal in Group::"testers", action == Action::"risk", resource);
+        @alert("moderate risk") permit(principal in Group::"testers", action == Action::"read", resource)
+        when { context.risk < 70 && context.platform.contains("github:repository_id=1") };"#;
+    assert_eq!(stage.world.set_policies(policies).code, 0);
+    stage.refused(&stage.ask(), PATH, 0);
+    let (_, leaf) = stage.read(&both, PATH, 0);
+    assert!(
+        leaf.allowed && leaf.policies[1] == "alert: moderate risk" && leaf.policies[2].contains("risk 35"),
+        "{leaf:?}"
+    );
+}

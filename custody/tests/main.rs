@@ -9,6 +9,7 @@
 mod common;
 
 mod admission;
+mod approvals;
 mod boot;
 mod divergence;
 mod fragments;

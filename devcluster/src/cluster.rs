@@ -336,6 +336,14 @@ impl Cluster {
         self.start_program(node, &program, variables)
     }
 
+    /// Starts one node from another build, without waiting for it.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn start_build(&mut self, node: u16, program: &Path) -> Result<(), ClusterError> {
+        self.start_program(node, program, Vec::new())
+    }
+
     /// Starts one node with additional environment variables, without waiting for it.
     ///
     /// # Errors

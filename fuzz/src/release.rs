@@ -267,6 +267,7 @@ impl Gate {
             policies: &scene.policies,
         };
         let asker = Asker {
+            secrets: 0,
             login: None,
             client_key,
             source,

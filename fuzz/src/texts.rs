@@ -73,6 +73,7 @@ pub(crate) fn policy(data: &[u8]) {
                 resource: Resource::Secret { tenant: "acme", path },
                 context: Context {
                     log_time_ms: 1_800_000_000_000,
+                    rights: None,
                     local: local.then_some(Local {
                         time_ms: 1_800_000_000_000,
                         source: [10, 0, 0, 7].into(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use symbolon_client::voucher::Voucher;
-use symbolon_client::{Client, Code, Error};
+use symbolon_client::{Client, Code, Error, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_rotation::address::{Address, Kind};
 use symbolon_rotation::lease::Id;
@@ -136,10 +136,12 @@ impl Lease {
 
     /// Renews the lease at half of each term, and asks the nodes at least this often whether the right holds. Returns why the
     /// lease cannot go on; the caller ends it.
-    pub async fn keep(&mut self, every: Duration, tell: Tell) -> Error {
+    pub async fn keep(&mut self, mut rights: Rights, every: Duration, tell: Tell) -> Error {
         let (mut renew_at, mut has_failed) = (Instant::now() + SETTLED, false);
         loop {
-            sleep(spread(every).min(renew_at.saturating_duration_since(Instant::now()))).await;
+            rights
+                .changed(spread(every).min(renew_at.saturating_duration_since(Instant::now())))
+                .await;
             if let Err(refused) = self.read_again().await {
                 return refused;
             }

@@ -31,7 +31,10 @@ pub type Tell = fn(&str);
 /// Whether the nodes have refused, and were not merely unreachable.
 #[must_use]
 pub fn is_refusal(error: &Error) -> bool {
-    matches!(error.code, Code::Denied | Code::UnknownKey | Code::NotFound)
+    matches!(
+        error.code,
+        Code::Denied | Code::ApprovalMissing | Code::UnknownKey | Code::NotFound
+    )
 }
 
 /// An error with its reasons and the next step, in one line.

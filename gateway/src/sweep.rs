@@ -1,13 +1,13 @@
 //! Ends the leases that are over, whichever gateway has made them, and drops their accounts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_client::Error;
 use symbolon_crypto::enc::sha256;
-use symbolon_rotation::lease::{Account, Id, Lender};
+use symbolon_rotation::lease::{Account, Holder, Id, Lender};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -15,6 +15,7 @@ use crate::answers::short;
 use crate::daemon::Gateway;
 use crate::database::Served;
 use crate::limits::{KEPT_S, OTHERS_WITHIN, RETRY_EVERY, SWEEP_EVERY, WORK_WITHIN};
+use crate::roles::path_of;
 use crate::{line, lock};
 
 /// Sweeps one database. Dropping can take long, so it runs beside the urgent part.
@@ -66,7 +67,7 @@ async fn close(gateway: &Gateway, served: &Served, half_made: &mut BTreeSet<Id>)
     }
     let ends = held.iter().map(|account| Duration::from_secs(account.left_s()));
     let next = begun + ends.fold(SWEEP_EVERY, Duration::min);
-    for account in without_holder(gateway, held).await {
+    for account in without_holder(gateway, &served.name, held).await {
         end(served, &account.id).await;
     }
     next
@@ -82,7 +83,7 @@ async fn end(served: &Served, id: &Id) {
 }
 
 /// The accounts whose holder is suspended, removed or expired, or has another key. Jobs are in no list of principals.
-async fn without_holder(gateway: &Gateway, mut held: Vec<Account>) -> Vec<Account> {
+async fn without_holder(gateway: &Gateway, database: &str, mut held: Vec<Account>) -> Vec<Account> {
     held.retain(|account| {
         account
             .holder()
@@ -95,15 +96,15 @@ async fn without_holder(gateway: &Gateway, mut held: Vec<Account>) -> Vec<Accoun
     let Ok(Ok(live)) = timeout(OTHERS_WITHIN, gateway.live_principals()).await else {
         return Vec::new();
     };
-    let keys = live
-        .iter()
-        .flat_map(|one| one.keys.iter().map(|key| (hex::encode(&one.id), short(&sha256(key)))));
-    let keys: BTreeSet<(String, String)> = keys.collect();
-    held.retain(|account| {
-        account
-            .holder()
-            .is_some_and(|holder| !keys.contains(&(holder.principal, holder.key)))
-    });
+    let live = BTreeMap::from_iter(live.iter().map(|one| (hex::encode(&one.id), one)));
+    let counts = |holder: Holder| {
+        let role = format!("{}/{}", path_of(database), holder.role);
+        live.get(&holder.principal).is_some_and(|one| {
+            one.keys.iter().any(|key| short(&sha256(key)) == holder.key)
+                && !one.suspensions.iter().any(|part| part.covers(&role))
+        })
+    };
+    held.retain(|account| !account.holder().is_some_and(counts));
     held
 }
 

@@ -47,6 +47,10 @@ pub(crate) struct Answering<'a> {
     pub(crate) login: Option<Arc<Login>>,
     /// SHA-256 of the request as received.
     pub(crate) request_hash: &'a Hash,
+    /// The purpose that it states.
+    pub(crate) purpose: &'a str,
+    /// `context.secrets`.
+    pub(crate) secrets: u32,
 }
 
 pub(crate) type Answer = Result<response::Result, v1::Error>;
@@ -59,7 +63,8 @@ impl Answering<'_> {
             source: self.client.source,
             tls_group: tls::GROUP,
             request_hash: self.request_hash,
-            purpose: "",
+            purpose: self.purpose,
+            secrets: self.secrets,
         }
     }
 
@@ -300,7 +305,10 @@ impl Answering<'_> {
             let found = query::principals(scene.view, &request.after, PRINCIPALS_MAX)?;
             let all = found.len() < PRINCIPALS_MAX;
             let level = query::feature_level(scene.view)?;
-            let mut principals: Vec<v1::Principal> = found.into_iter().map(|one| principal(one, level)).collect();
+            let mut principals: Vec<v1::Principal> = found
+                .into_iter()
+                .map(|one| principal(one, level, scene.log_time_ms))
+                .collect::<Result<_, _>>()?;
             let mut bytes = 0;
             let fits = |one: &&v1::Principal| {
                 bytes += one.encoded_len();
@@ -470,8 +478,10 @@ fn parse(path: &str) -> Result<Path, v1::Error> {
 /// Bytes of principals in one answer to a client that asks for pages.
 const PRINCIPALS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
-fn principal(record: PrincipalRecord, level: u32) -> v1::Principal {
-    v1::Principal {
+fn principal(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {
+    let mut suspensions = symbolon_state::approvals::grants(&record)?.suspensions;
+    suspensions.retain(|one| one.lasts(now_ms));
+    Ok(v1::Principal {
         id: record.id,
         tenant: record.tenant,
         kind: record.kind,
@@ -486,9 +496,10 @@ fn principal(record: PrincipalRecord, level: u32) -> v1::Principal {
         } else {
             0
         },
-        suspended: record.suspended,
+        suspended: record.suspended || suspensions.iter().any(|one| one.path.is_empty()),
         invited_until_ms: record.invited_until_ms,
-    }
+        suspensions,
+    })
 }
 
 /// Bytes of audit entries in one answer: the rest is for boots and the checkpoint.

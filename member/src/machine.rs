@@ -280,6 +280,15 @@ impl StateMachine for NodeMachine {
         for effect in applied.effects {
             match effect {
                 Effect::Changed(change) => self.changed.push(change),
+                Effect::Flagged(leaf) => {
+                    if let Some((deeds, host)) = &self.deeds {
+                        // The recorder runs until the node stops.
+                        let _ = deeds.send(v1::AuditLeaf {
+                            local_time_ms: host.wall_ms(),
+                            ..*leaf
+                        });
+                    }
+                }
                 other => self.pending.push(other),
             }
         }

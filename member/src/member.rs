@@ -223,6 +223,8 @@ pub struct Member {
     pub(crate) changes: Arc<Changes>,
     /// The number of waiting watches, by key.
     pub(crate) watchers: Arc<Watchers>,
+    /// Who waits for rights and for approvals.
+    pub(crate) rights: crate::rights::Rights,
     /// Keys of platforms.
     pub(crate) fetching: Fetching,
     /// Clients of old builds.

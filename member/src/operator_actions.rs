@@ -11,6 +11,7 @@ use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::operators::Operators;
+use symbolon_wire::rights::SIGNED_BY;
 use symbolon_wire::roster::Operator;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{audit, ids::PrincipalId};
@@ -51,6 +52,7 @@ pub(crate) async fn work(member: Arc<Member>, Deeds(deeds): Deeds) {
         let Some(deed) = deeds.first.clone() else { return };
         record(&member, deed).await;
         deeds.first = None;
+        member.rights.announce();
     }
 }
 
@@ -105,7 +107,7 @@ pub(crate) struct At {
     pub(crate) local_time_ms: u64,
 }
 
-/// The entry for a change that `operators` signed and the cluster accepted; `None` for commands of other principals.
+/// The entry for a change that `operators` or an approver signed and the cluster accepted; `None` for commands of other principals.
 pub(crate) fn change(
     command: &ParsedCommand,
     operators: &Operators,
@@ -137,6 +139,20 @@ pub(crate) fn change(
         Payload::Remove(one) => ("removeAgent", name(&one.id)?, String::new()),
         Payload::Rekey(one) => ("changeAgent", name(&one.id)?, "new keys".to_owned()),
         Payload::Suspend(one) => ("suspendAgent", name(&one.id)?, String::new()),
+        Payload::Limit(one) => {
+            let limit = one.suspension.clone().unwrap_or_default();
+            let until = if limit.until_ms == 0 {
+                "it is resumed".to_owned()
+            } else {
+                date(limit.until_ms)
+            };
+            (
+                "suspendAgent",
+                name(&one.id)?,
+                format!("from {}, until {until}", limit.scope()),
+            )
+        }
+        Payload::Approve(said) => return Ok(Some(approval(command, said, name(&id(command.principal))?, at))),
         Payload::Change(one) => ("changeAgent", name(&one.id)?, changes(one)),
         Payload::SetOperators(set) => {
             let names = set.operators.iter().map(|operator| operator.name.as_str());
@@ -178,6 +194,35 @@ pub(crate) fn change(
         request_hash: hash(&command.body_hash()),
         ..by(author, action, &Vec::from_iter(signed), at)
     }))
+}
+
+/// The entry for what an approver has said.
+fn approval(command: &ParsedCommand, said: &v1::ApproveAccess, approver: String, at: At) -> v1::AuditLeaf {
+    let action = match (said.until_ms, said.refused) {
+        (0, _) => "withdraw",
+        (_, true) => "refuse",
+        (_, false) => "approve",
+    };
+    let until = if said.until_ms == 0 {
+        String::new()
+    } else {
+        format!("until {}", date(said.until_ms))
+    };
+    let parts = [cut(v1::Approved::in_words(&said.what)), until, said.reason.clone()];
+    v1::AuditLeaf {
+        principal: id(command.principal),
+        client_key: command
+            .signatures
+            .first()
+            .map(|signature| hash(&signature.key))
+            .unwrap_or_default(),
+        policies: vec![format!("{SIGNED_BY}{approver}")],
+        principal_name: approver,
+        resource: said.holder_name.clone(),
+        purpose: Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("; "),
+        request_hash: hash(&command.body_hash()),
+        ..by(None, action, &[], at)
+    }
 }
 
 /// The entry for the next roster, which `operators` signed.
@@ -235,7 +280,7 @@ fn signers(signed: &[&Operator]) -> Vec<String> {
     let mut bytes = 0;
     let mut signers: Vec<String> = signed
         .iter()
-        .map(|signer| format!("signed by {}", signer.name))
+        .map(|signer| format!("{SIGNED_BY}{}", signer.name))
         .collect();
     let count = signers.len();
     signers.retain(|signer| {

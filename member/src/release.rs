@@ -38,6 +38,8 @@ pub(crate) struct Read {
     request_hash: Hash,
     /// The formats that the client knows.
     formats: u32,
+    /// `context.secrets`.
+    secrets: u32,
     request: v1::ReadRequest,
     deadline: Deadline,
 }
@@ -72,6 +74,7 @@ impl Read {
             tls_group: tls::GROUP,
             request_hash: &self.request_hash,
             purpose: &self.request.purpose,
+            secrets: self.secrets,
         }
     }
 
@@ -100,6 +103,7 @@ impl Releases {
     ) -> (ResponseFrame, Option<LargeReply>) {
         let mut read = Box::new(Read {
             login: client.login.load_full(),
+            secrets: member.secrets_asked(&client, Some(&request.path)),
             client,
             request_hash,
             formats,
@@ -279,8 +283,13 @@ pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
         let (rulings, waiting): (Vec<Ruling>, Vec<Waiting>) =
             jobs.drain(..).map(|job| (job.ruling, job.waiting)).unzip();
         count(&member.counters.groups);
+        let news = Vec::from_iter(rulings.iter().filter_map(Ruling::news));
         match gate::record(member.audit.as_ref(), rulings).await {
-            Ok(recorded) => finish(&member, recorded.into_iter().zip(waiting)).await,
+            Ok(recorded) => {
+                news.into_iter()
+                    .for_each(|(leaf, missing)| member.rights.recorded(leaf, missing));
+                finish(&member, recorded.into_iter().zip(waiting)).await;
+            }
             Err(refused) => {
                 tracing::error!(%refused, "nothing is released without an audit record");
                 let error = error(Code::DiskFull, refused.to_string(), "free space on the node's disk");

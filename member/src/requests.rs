@@ -85,7 +85,14 @@ pub async fn answer(
         Ok(kind) => kind,
         Err(refused) => return Some((failed(refused), None)),
     };
+    let purpose = if let request::Kind::Resolve(resolve) = &kind {
+        resolve.purpose.clone()
+    } else {
+        String::new()
+    };
     let answering = Answering {
+        purpose: &purpose,
+        secrets: member.secrets_asked(&client, None),
         member,
         client: &client,
         login: client.login.load_full(),
@@ -95,6 +102,11 @@ pub async fn answer(
         request::Kind::Watch(watch) => tokio::select! {
             biased;
             answered = answering.watch(watch) => answered,
+            _ = gone => return None,
+        },
+        request::Kind::Rights(rights) => tokio::select! {
+            biased;
+            answered = answering.rights(rights) => answered,
             _ = gone => return None,
         },
         kind => answer_of(&answering, kind).await,
@@ -109,7 +121,8 @@ pub async fn answer(
 /// Whether the audit log records a refusal of such a request.
 fn is_recorded(kind: &request::Kind) -> bool {
     use request::Kind::{
-        Anchor, GoOn, Login, Operators, Outcomes, Report, Rosters, Status, Submit, Successor, SuccessorSigned,
+        Anchor, Attempts, GoOn, Holders, Login, Operators, Outcomes, Report, Rights, Rosters, Status, Submit,
+        Successor, SuccessorSigned,
     };
     !matches!(
         kind,
@@ -121,6 +134,9 @@ fn is_recorded(kind: &request::Kind) -> bool {
             | Report(_)
             | Operators(_)
             | Rosters(_)
+            | Rights(_)
+            | Attempts(_)
+            | Holders(_)
             | GoOn(_)
             | Successor(_)
             | SuccessorSigned(_)
@@ -183,6 +199,8 @@ async fn answer_of(answering: &Answering<'_>, kind: request::Kind) -> Result<res
         request::Kind::Policies(policies) => answering.policies(policies).await,
         request::Kind::Principals(principals) => answering.principals(principals).await,
         request::Kind::Login(login) => answering.log_in(login).await,
+        request::Kind::Attempts(_) => answering.attempts().await,
+        request::Kind::Holders(asked) => answering.holders(asked).await,
         request::Kind::Issuers(asked) => answering.issuers(asked).await,
         request::Kind::Report(report) => {
             known(member, client)?;
@@ -190,6 +208,8 @@ async fn answer_of(answering: &Answering<'_>, kind: request::Kind) -> Result<res
             Ok(response::Result::Reported(v1::Reported {}))
         }
         // These are answered elsewhere.
-        request::Kind::Read(_) | request::Kind::Watch(_) => Err(error(Code::Internal, "a request went astray", "")),
+        request::Kind::Read(_) | request::Kind::Watch(_) | request::Kind::Rights(_) => {
+            Err(error(Code::Internal, "a request went astray", ""))
+        }
     }
 }

@@ -324,6 +324,7 @@ impl Member {
             shown,
             changes,
             watchers: Arc::default(),
+            rights: Default::default(),
             fetching: Fetching::new(platforms),
             old_clients: OldClients::default(),
             holder: ArcSwapOption::from_pointee(holder),
@@ -514,14 +515,16 @@ async fn follow(member: Arc<Member>, mut happened: mpsc::UnboundedReceiver<Effec
                 tracing::warn!(node, "operators declared a node lost");
                 leave_lost(&member).await;
             }
+            Effect::Policies | Effect::Principals | Effect::Issuers => member.rights.have_changed(),
+            Effect::Settled { holder, what, refused } => {
+                crate::lock(&member.rights.attempts).settle(&holder, &what, refused)
+            }
             Effect::AuditForked { node } => cosign::forked(&member, node).await,
             Effect::AuditAnchored { node, size } => tracing::debug!(node, size, "an audit log was anchored"),
             Effect::Deleted { .. }
             | Effect::Metadata { .. }
             | Effect::Changed(_)
-            | Effect::Policies
-            | Effect::Principals
-            | Effect::Issuers
+            | Effect::Flagged(_)
             | Effect::IssuerKeys
             | Effect::WentOn
             | Effect::Successor

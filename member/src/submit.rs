@@ -269,6 +269,7 @@ pub(crate) fn accepted(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Err
         next: outcome.next,
         audit_index: 0,
         state_index: submitted.index,
+        approvals_missing: 0,
     })
 }
 

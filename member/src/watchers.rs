@@ -93,12 +93,17 @@ pub(crate) enum Full {
 impl Watchers {
     /// Takes a place for `client_key`.
     pub(crate) fn enter(self: &Arc<Self>, client_key: &Hash) -> Result<WatchSlot, Full> {
+        self.enter_up_to(client_key, WATCHERS_OF_ONE_MAX)
+    }
+
+    /// The same, with another limit for one key.
+    pub(crate) fn enter_up_to(self: &Arc<Self>, client_key: &Hash, of_one_max: usize) -> Result<WatchSlot, Full> {
         let mut counts = lock(&self.0);
         if counts.values().sum::<usize>() >= WATCHERS_MAX {
             return Err(Full::OfAll);
         }
         let own = counts.entry(*client_key).or_default();
-        if *own >= WATCHERS_OF_ONE_MAX {
+        if *own >= of_one_max {
             return Err(Full::OfOne);
         }
         *own += 1;

@@ -9,6 +9,13 @@ use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use symbolon_policy::{Action, Context, Local, PolicySet, Principal, PrincipalKind, Request, Resource, Source};
 
 const SOURCES: usize = 100;
+const RISKS: [&str; 5] = [
+    "unless { context.logHour >= 7 && context.logHour < 19 }",
+    "when { context.logWeekday > 5 }",
+    "when { context.secrets > 100 }",
+    r#"unless { context.sourceAddress.isInRange(ip("10.0.0.0/8")) }"#,
+    r#"unless { resource in Folder::"clinic/patients" }"#,
+];
 
 /// `total` policies, of which `matching` are for agent 0 reading below `team-0`.
 fn sources(total: usize, matching: usize) -> Vec<Source> {
@@ -61,6 +68,7 @@ fn decide(c: &mut Criterion) {
         },
         context: Context {
             log_time_ms: 1_795_176_000_000,
+            rights: Some(symbolon_policy::Rights::default()),
             cas: None,
             local: Some(Local {
                 time_ms: 1_795_176_000_000,
@@ -83,6 +91,23 @@ fn decide(c: &mut Criterion) {
                 },
             );
         }
+    }
+    for (name, condition) in [("unused", "context.localHour < 30"), ("used", "context.risk < 70")] {
+        let permit =
+            |action| format!("permit(principal in Group::\"team-0\", action == Action::\"{action}\", resource)");
+        let rules = RISKS
+            .map(|rule| format!("@points(\"10\") {} {rule};", permit("risk")))
+            .concat();
+        let text = format!("{rules} {} when {{ {condition} }};", permit("read"));
+        let set = PolicySet::compile(&[Source {
+            name: "risk.cedar".to_owned(),
+            text,
+        }])
+        .expect("compiles");
+        assert!(set.decide(&request).allowed());
+        group.bench_function(BenchmarkId::new("five rules of risk", name), |b| {
+            b.iter(|| set.decide(black_box(&request)))
+        });
     }
     group.finish();
 }

@@ -10,7 +10,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use cedar_policy::{Policy, PolicyId, PolicySet as CedarSet, PrincipalConstraint, ValidationMode};
+use cedar_policy::{
+    ActionConstraint, EntityUid, Policy, PolicyId, PolicySet as CedarSet, PrincipalConstraint, ValidationMode,
+};
 use cedar_policy_core::ast::Expr;
 use miette::Diagnostic;
 
@@ -18,12 +20,12 @@ use crate::decision::{Effect, PolicyRef};
 use crate::digest::FieldHash;
 use crate::error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
 use crate::limits::{
-    POLICIES_MAX, POLICY_ID_BYTES_MAX, POLICY_NOTE_BYTES_MAX, SET_BYTES_MAX, SOURCE_BYTES_MAX, SOURCE_NAME_BYTES_MAX,
-    SOURCES_MAX,
+    POLICIES_MAX, POLICY_ID_BYTES_MAX, POLICY_NOTE_BYTES_MAX, RISK_MAX, SET_BYTES_MAX, SOURCE_BYTES_MAX,
+    SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
 use crate::needs::Needs;
 use crate::place::{Lines, SourcePosition};
-use crate::request::{check_path, is_name};
+use crate::request::{Action, check_path, is_name};
 use crate::scan::{ScanError, Statement, is_deceptive, statements};
 use crate::schema::{EntityKind, Vocabulary};
 use crate::set::Source;
@@ -39,6 +41,10 @@ pub(crate) struct Checked {
     pub(crate) expression: Expr,
     pub(crate) needs: Needs,
     pub(crate) reference: PolicyRef,
+    /// Its `@points`, if it is a rule of risk.
+    pub(crate) points: Option<u32>,
+    /// Its `@alert`; its id, if that has no text.
+    pub(crate) alert: Option<Arc<str>>,
     place: SourcePosition,
 }
 
@@ -116,7 +122,12 @@ pub(crate) fn check(
     check_ids(&all)?;
     for policy in &fresh {
         check_literals(&policy.checked)?;
-        if vocabulary == Vocabulary::FromLevel6 {
+        if vocabulary >= Vocabulary::FromLevel9 {
+            check_points(&policy.checked)?;
+        }
+        if vocabulary == Vocabulary::FromLevel6
+            || vocabulary > Vocabulary::FromLevel6 && policy.checked.points.is_none()
+        {
             check_jobs(&policy.checked)?;
         }
     }
@@ -218,7 +229,15 @@ fn named(policy: Policy, number: usize, place: SourcePosition) -> Result<Checked
         note,
     };
     let expression = policy.as_ref().condition();
+    let is_of_risk =
+        effect == Effect::Permit && matches!(policy.action_constraint(), ActionConstraint::Eq(uid) if is_risk(&uid));
+    let points = policy.annotation("points").and_then(|text| text.parse().ok());
+    // Earlier builds accept any text there.
+    let alert = line_of_text(&policy, "alert", POLICY_NOTE_BYTES_MAX, &place)
+        .unwrap_or_else(|_| Some(Arc::clone(&reference.id)));
     Ok(Checked {
+        points: points.filter(|points| is_of_risk && (1..=RISK_MAX).contains(points)),
+        alert,
         policy,
         needs: Needs::of(&expression),
         expression,
@@ -289,6 +308,26 @@ fn check_literals(checked: &Checked) -> Result<(), CompileError> {
         }
     }
     Ok(())
+}
+
+fn is_risk(uid: &EntityUid) -> bool {
+    uid.type_name().basename() == "Action" && uid.id().unescaped() == Action::Risk.name()
+}
+
+/// Refuses a rule of risk that would add nothing, and one that would permit something.
+fn check_points(checked: &Checked) -> Result<(), CompileError> {
+    let is_meant = checked.policy.annotation("points").is_some()
+        || match checked.policy.action_constraint() {
+            ActionConstraint::Any => false,
+            ActionConstraint::Eq(uid) => is_risk(&uid),
+            ActionConstraint::In(uids) => uids.iter().any(is_risk),
+        };
+    match is_meant && checked.points.is_none() {
+        true => Err(CompileError::Points {
+            place: checked.place.clone(),
+        }),
+        false => Ok(()),
+    }
 }
 
 /// Refuses a `permit` for all jobs: anybody can start one on a public platform.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::limits::RISK_MAX;
 use crate::request::InputDefect;
 
 /// Whether a policy permits or forbids.
@@ -68,6 +69,9 @@ pub enum DecisionError {
         /// Why, in Cedar's words.
         message: String,
     },
+    /// An operator has taken this right away, in these words; no policy was evaluated.
+    #[error("{0}")]
+    Suspended(String),
     /// The request is malformed; no policy was evaluated.
     #[error("the request is malformed: {0}")]
     Input(#[from] InputDefect),
@@ -107,6 +111,9 @@ pub struct Decision {
     pub(crate) determining: Vec<PolicyRef>,
     pub(crate) errors: Vec<DecisionError>,
     pub(crate) nearest: Vec<NearMiss>,
+    pub(crate) risks: Option<Vec<(u32, PolicyRef)>>,
+    pub(crate) alerts: Vec<Arc<str>>,
+    pub(crate) heeds_approvals: bool,
     pub(crate) set_hash: [u8; 32],
     pub(crate) inputs_digest: [u8; 32],
 }
@@ -129,6 +136,45 @@ impl Decision {
     #[must_use]
     pub fn determining(&self) -> &[PolicyRef] {
         &self.determining
+    }
+
+    /// The rules of risk that apply, with their points.
+    #[must_use]
+    pub fn risks(&self) -> &[(u32, PolicyRef)] {
+        self.risks.as_deref().unwrap_or_default()
+    }
+
+    /// `context.risk`, if a policy has used it.
+    #[must_use]
+    pub fn risk(&self) -> Option<u32> {
+        Some(RISK_MAX.min(self.risks.as_ref()?.iter().map(|(points, _)| points).sum()))
+    }
+
+    /// `risk 35 of 100: night +15, new-data +20`, if there is any.
+    #[must_use]
+    pub fn risk_in_words(&self) -> Option<String> {
+        let risk = self.risk().filter(|risk| *risk > 0)?;
+        let rules = self
+            .risks()
+            .iter()
+            .take(8)
+            .map(|(points, rule)| format!("{} +{points}", rule.id));
+        Some(format!(
+            "risk {risk} of {RISK_MAX}: {}",
+            Vec::from_iter(rules).join(", ")
+        ))
+    }
+
+    /// The `@alert` of each policy that decided, and of each rule of risk that applies.
+    #[must_use]
+    pub fn alerts(&self) -> &[Arc<str>] {
+        &self.alerts
+    }
+
+    /// Whether approvals might change it.
+    #[must_use]
+    pub fn heeds_approvals(&self) -> bool {
+        self.heeds_approvals
     }
 
     /// What failed. Any error denies the request.
@@ -177,6 +223,11 @@ impl Decision {
                 (Miss::Condition, Some(note)) => format!("nearest: {policy}   (its condition does not hold: {note})"),
                 (Miss::Condition, None) => format!("nearest: {policy}   (its condition does not hold)"),
             });
-        decided.chain(failed).chain(nothing).chain(near).collect()
+        decided
+            .chain(failed)
+            .chain(nothing)
+            .chain(self.risk_in_words())
+            .chain(near)
+            .collect()
     }
 }

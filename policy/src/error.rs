@@ -12,6 +12,14 @@ use crate::request::PathDefect;
 /// Why sources cannot be compiled to a policy set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
+    /// `@points` and the action `risk` do not go together.
+    #[error(
+        "{place}: a rule of risk is a `permit` with `action == Action::\"risk\"` and with @points from \"1\" to \"100\""
+    )]
+    Points {
+        /// The policy.
+        place: SourcePosition,
+    },
     /// Too many sources.
     #[error("{count} sources; at most {SOURCES_MAX} make a set")]
     SourcesTooMany {
@@ -170,6 +178,7 @@ impl CompileError {
             Self::ImpossiblePath { .. } => "policy-impossible-path",
             Self::ImpossibleName { .. } => "policy-impossible-name",
             Self::AllJobs { .. } => "policy-all-jobs",
+            Self::Points { .. } => "policy-points",
         }
     }
 }

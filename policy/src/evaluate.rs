@@ -22,7 +22,7 @@ use cedar_policy_core::evaluator::{EvaluationError, Evaluator};
 use cedar_policy_core::extensions::Extensions;
 
 use crate::needs::{Attribute, Needs};
-use crate::request::{Local, Request, Resource};
+use crate::request::{Action, Local, Request, Resource};
 use crate::schema::{EntityKind, action_uid};
 
 /// Milliseconds in an hour.
@@ -80,6 +80,21 @@ impl Asked {
             request: cedar,
             entities,
         })
+    }
+
+    /// Turns it into the same request for another action, which sees this risk.
+    pub(crate) fn turn_to(&mut self, action: Action, risk: u32) {
+        let mut context = self.request.context().cloned();
+        if let Some(Context::Value(attributes)) = &mut context {
+            Arc::make_mut(attributes).insert(Attribute::Risk.name().into(), number(risk.into()));
+        }
+        let (principal, resource) = (self.request.principal().clone(), self.request.resource().clone());
+        self.request = CedarRequest::new_unchecked(
+            principal,
+            EntityUIDEntry::known(action_uid(action), None),
+            resource,
+            context,
+        );
     }
 
     /// Returns a function that evaluates a policy on this request: whether its scope and condition match, or Cedar's
@@ -166,6 +181,23 @@ fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
         }
         add(TlsGroup, &|| Value::from(tls_group));
         add(ClientKey, &|| Value::from(hex::encode(client_key)));
+    }
+    if let Some(rights) = request.rights() {
+        match rights.approving {
+            Some(approving) => {
+                add(Attribute::ApprovedAction, &|| Value::from(approving.action));
+                add(Attribute::Holder, &|| Value::from(approving.holder));
+                add(Attribute::Minutes, &|| number(approving.minutes));
+            }
+            None => add(Attribute::Approvals, &|| number(rights.approvals.into())),
+        }
+        if request.observed().is_some() {
+            add(Attribute::StatedPurpose, &|| Value::from(rights.purpose));
+            add(Attribute::Platform, &|| {
+                Value::set_of_lits(rights.platform.iter().map(|group| group.as_str().into()), None)
+            });
+            add(Attribute::Secrets, &|| number(rights.secrets.into()));
+        }
     }
     Ok(Context::Value(Arc::new(attributes)))
 }

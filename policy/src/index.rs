@@ -141,7 +141,8 @@ impl Index {
 
     /// Whether a policy for this principal counts.
     fn reaches(&self, request: &Request<'_>, number: Number) -> bool {
-        let is_job = request.principal.kind == PrincipalKind::Job;
+        // A rule of risk permits nothing, so one for everybody is for jobs too.
+        let is_job = request.principal.kind == PrincipalKind::Job && request.action != Action::Risk;
         #[cfg(feature = "sabotage")]
         let is_job = is_job && !symbolon_sabotage::Bug::AnyJobPermitted.on();
         !(is_job && self.permits_for_all.contains(&number))

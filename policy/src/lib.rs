@@ -59,7 +59,9 @@ pub use decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, R
 pub use error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
 pub use outlook::Rule;
 pub use place::SourcePosition;
-pub use request::{Action, Context, InputDefect, Local, PathDefect, Principal, PrincipalKind, Request, Resource};
+pub use request::{
+    Action, Approving, Context, InputDefect, Local, PathDefect, Principal, PrincipalKind, Request, Resource, Rights,
+};
 pub use scan::is_deceptive;
 pub use schema::{SCHEMA_TEXT, SCHEMA_VERSION};
 pub use set::{Name, PolicySet, Source};

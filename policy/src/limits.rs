@@ -1,5 +1,8 @@
 //! Every limit of this crate, with its reason. Input that exceeds a limit is refused, never truncated.
 
+/// The highest risk; a greater sum of points counts as this.
+pub const RISK_MAX: u32 = 100;
+
 /// Sources in one set. A source is a file that people edit; nobody reviews more than a thousand.
 pub const SOURCES_MAX: usize = 1_024;
 

@@ -23,10 +23,18 @@ pub(crate) enum Attribute {
     SourceRegion,
     TlsGroup,
     ClientKey,
+    Approvals,
+    ApprovedAction,
+    Holder,
+    Minutes,
+    StatedPurpose,
+    Platform,
+    Secrets,
+    Risk,
 }
 
 impl Attribute {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 24] = [
         Self::Id,
         Self::Name,
         Self::Owner,
@@ -43,6 +51,14 @@ impl Attribute {
         Self::SourceRegion,
         Self::TlsGroup,
         Self::ClientKey,
+        Self::Approvals,
+        Self::ApprovedAction,
+        Self::Holder,
+        Self::Minutes,
+        Self::StatedPurpose,
+        Self::Platform,
+        Self::Secrets,
+        Self::Risk,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -63,17 +79,25 @@ impl Attribute {
             Self::SourceRegion => "sourceRegion",
             Self::TlsGroup => "tlsGroup",
             Self::ClientKey => "clientKey",
+            Self::Approvals => "approvals",
+            Self::ApprovedAction => "approvedAction",
+            Self::Holder => "holder",
+            Self::Minutes => "minutes",
+            Self::StatedPurpose => "statedPurpose",
+            Self::Platform => "platform",
+            Self::Secrets => "secrets",
+            Self::Risk => "risk",
         }
     }
 }
 
 /// A set of attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Needs(u16);
+pub(crate) struct Needs(u32);
 
 impl Needs {
     pub(crate) const NONE: Self = Self(0);
-    pub(crate) const ALL: Self = Self(u16::MAX);
+    pub(crate) const ALL: Self = Self(u32::MAX);
 
     /// The attributes that `expression` may read: each one that it names, on any object. If it uses `context` for
     /// anything other than reading an attribute: all of them. Entities need no such rule, since all other operations on
@@ -100,7 +124,7 @@ impl Needs {
     }
 
     const fn bit(attribute: Attribute) -> Self {
-        Self(1 << attribute as u16)
+        Self(1 << attribute as u32)
     }
 
     pub(crate) const fn and(self, other: Self) -> Self {
@@ -109,7 +133,7 @@ impl Needs {
 
     /// Whether it includes attributes of the context.
     pub(crate) const fn circumstances(self) -> bool {
-        self.0 >> Attribute::LogTime as u16 != 0
+        self.0 >> Attribute::LogTime as u32 != 0
     }
 
     pub(crate) const fn has(self, attribute: Attribute) -> bool {

@@ -40,6 +40,7 @@ impl PolicySet {
             resource: resource.unwrap_or(Resource::Cluster),
             context: Context {
                 log_time_ms: 0,
+                rights: None,
                 cas: None,
                 local: None,
             },

@@ -31,6 +31,8 @@ pub enum PrincipalKind {
     /// A job that a platform's token identifies. Nobody has registered it: no rule permits it anything that does not
     /// name one of its groups.
     Job,
+    /// A person who is no operator.
+    Person,
 }
 
 impl PrincipalKind {
@@ -42,6 +44,7 @@ impl PrincipalKind {
             Self::Gateway => EntityKind::Gateway,
             Self::Node => EntityKind::Node,
             Self::Job => EntityKind::Job,
+            Self::Person => EntityKind::Person,
         }
     }
 }
@@ -100,11 +103,15 @@ pub enum Action {
     Undelete,
     /// Destroy versions for good.
     Destroy,
+    /// Approve what another principal does.
+    Approve,
+    /// Nobody does this: its policies add points to `context.risk`.
+    Risk,
 }
 
 impl Action {
     /// All actions, in the order of the variants.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Read,
         Self::List,
         Self::ReadMetadata,
@@ -116,6 +123,8 @@ impl Action {
         Self::Delete,
         Self::Undelete,
         Self::Destroy,
+        Self::Approve,
+        Self::Risk,
     ];
 
     /// Its name in policies: `Action::"readMetadata"`.
@@ -133,6 +142,8 @@ impl Action {
             Self::Delete => "delete",
             Self::Undelete => "undelete",
             Self::Destroy => "destroy",
+            Self::Approve => "approve",
+            Self::Risk => "risk",
         }
     }
 
@@ -142,7 +153,7 @@ impl Action {
     pub const fn at_apply(self) -> bool {
         matches!(
             self,
-            Self::Write | Self::WriteMetadata | Self::Delete | Self::Undelete | Self::Destroy
+            Self::Write | Self::WriteMetadata | Self::Delete | Self::Undelete | Self::Destroy | Self::Approve
         )
     }
 
@@ -151,6 +162,11 @@ impl Action {
         let by_node = matches!(principal, EntityKind::Node);
         let by_job = matches!(principal, EntityKind::Job);
         match self {
+            Self::Risk => true,
+            Self::Approve => {
+                matches!(principal, EntityKind::Person | EntityKind::Operator)
+                    && matches!(resource, EntityKind::Secret | EntityKind::Folder)
+            }
             Self::Read if by_job => matches!(resource, EntityKind::Secret),
             Self::List | Self::ReadMetadata if by_job => {
                 matches!(resource, EntityKind::Secret | EntityKind::Folder | EntityKind::Tenant)
@@ -207,6 +223,34 @@ pub struct Context<'a> {
     pub cas: Option<bool>,
     /// What only this node sees. If it is missing, a policy that uses it fails, which denies the request.
     pub local: Option<Local<'a>>,
+    /// What feature level 9 adds. `None` where the log is applied below that level.
+    pub rights: Option<Rights<'a>>,
+}
+
+/// What policies for approvals and risk see.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rights<'a> {
+    /// `context.approvals`.
+    pub approvals: u32,
+    /// For [`Action::Approve`].
+    pub approving: Option<Approving<'a>>,
+    /// `context.statedPurpose`. This and the next two count only beside [`Local`].
+    pub purpose: &'a str,
+    /// `context.platform`.
+    pub platform: &'a [String],
+    /// `context.secrets`.
+    pub secrets: u32,
+}
+
+/// What a person approves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Approving<'a> {
+    /// `context.approvedAction`.
+    pub action: &'a str,
+    /// `context.holder`.
+    pub holder: &'a str,
+    /// `context.minutes`.
+    pub minutes: u64,
 }
 
 /// What the answering node sees of a request and its connection.
@@ -374,6 +418,17 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// As far as the decision may use them.
+    pub(crate) fn rights(&self) -> Option<Rights<'a>> {
+        let all = self.context.rights?;
+        let agreed = Rights {
+            approvals: all.approvals,
+            approving: all.approving,
+            ..Rights::default()
+        };
+        Some(self.observed().map_or(agreed, |_| all))
+    }
+
     /// Whether the author of a write states the version that it follows.
     pub(crate) fn stated(&self) -> Option<bool> {
         self.context.cas.filter(|_| matches!(self.action, Action::Write))
@@ -413,7 +468,8 @@ impl<'a> Request<'a> {
     /// `enc(label, kind, id, name, owner, purpose, number of groups, groups…, of a job: "claims", number, name and value of
     /// each…, action, resource kind, resource, tenant,
     /// log time, then if known of a write: "cas", 0 or 1; then "" or: "local", time, address, number of regions (0 or 1),
-    /// region, group, client key)`.
+    /// region, group, client key; then unless all are empty: "rights", approvals, purpose, secrets, number of the platform's groups,
+    /// these, and of an approval its action, holder and minutes)`.
     pub(crate) fn digest(&self) -> [u8; 32] {
         let Principal {
             kind,
@@ -472,6 +528,23 @@ impl<'a> Request<'a> {
                 hash.number(u64::from(region.is_some()))
                     .field(region.unwrap_or_default().as_bytes());
                 hash.field(tls_group.as_bytes()).field(client_key);
+            }
+        }
+        if let Some(rights) = self.rights().filter(|rights| *rights != Rights::default()) {
+            hash.field(b"rights")
+                .number(rights.approvals.into())
+                .field(rights.purpose.as_bytes());
+            hash.number(rights.secrets.into()).number(rights.platform.len() as u64);
+            for group in rights.platform {
+                hash.field(group.as_bytes());
+            }
+            if let Some(Approving {
+                action,
+                holder,
+                minutes,
+            }) = rights.approving
+            {
+                hash.field(action.as_bytes()).field(holder.as_bytes()).number(minutes);
             }
         }
         hash.finish()

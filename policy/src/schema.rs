@@ -23,6 +23,7 @@ pub(crate) enum EntityKind {
     Gateway,
     Node,
     Job,
+    Person,
     Group,
     Secret,
     Folder,
@@ -31,13 +32,14 @@ pub(crate) enum EntityKind {
 }
 
 impl EntityKind {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Agent,
         Self::Workload,
         Self::Operator,
         Self::Gateway,
         Self::Node,
         Self::Job,
+        Self::Person,
         Self::Group,
         Self::Secret,
         Self::Folder,
@@ -53,6 +55,7 @@ impl EntityKind {
             Self::Gateway => "Gateway",
             Self::Node => "Node",
             Self::Job => "Job",
+            Self::Person => "Person",
             Self::Group => "Group",
             Self::Secret => "Secret",
             Self::Folder => "Folder",
@@ -136,12 +139,15 @@ static VALIDATOR_LEVEL_1: LazyLock<Validator> = LazyLock::new(|| checker(&text_a
 
 static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| checker(&text_at(2)));
 
+static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| checker(&text_at(6)));
+
 /// The vocabulary against which policies are checked at a feature level.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Vocabulary {
     First,
     FromLevel2,
     FromLevel6,
+    FromLevel9,
 }
 
 impl Vocabulary {
@@ -149,7 +155,8 @@ impl Vocabulary {
         match level {
             0..=1 => Self::First,
             2..=5 => Self::FromLevel2,
-            _ => Self::FromLevel6,
+            6..=8 => Self::FromLevel6,
+            _ => Self::FromLevel9,
         }
     }
 
@@ -157,7 +164,8 @@ impl Vocabulary {
         match self {
             Self::First => &VALIDATOR_LEVEL_1,
             Self::FromLevel2 => &VALIDATOR_LEVEL_2,
-            Self::FromLevel6 => &VALIDATOR,
+            Self::FromLevel6 => &VALIDATOR_LEVEL_6,
+            Self::FromLevel9 => &VALIDATOR,
         }
     }
 }
@@ -199,7 +207,7 @@ mod tests {
             })
             .collect();
         declared.sort();
-        let principals = &EntityKind::ALL[..6];
+        let principals = &EntityKind::ALL[..7];
         let mut known = Vec::new();
         for action in Action::ALL {
             for principal in principals {

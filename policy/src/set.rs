@@ -10,12 +10,12 @@ use crate::compile::{Checked, CheckedSources, check, in_order};
 use crate::decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 use crate::digest::FieldHash;
 use crate::error::CompileError;
-use crate::evaluate::Asked;
+use crate::evaluate::{Asked, BuildError};
 use crate::index::{Index, Number};
 use crate::limits::{NEAREST_MAX, NEAREST_SCAN_MAX};
 use crate::needs::{Attribute, Needs};
 use crate::place::SourcePosition;
-use crate::request::{InputDefect, PrincipalKind, Request};
+use crate::request::{Action, InputDefect, PrincipalKind, Request};
 use crate::schema::{EntityKind, Vocabulary};
 
 /// Label of a set's hash.
@@ -52,6 +52,8 @@ pub struct PolicySet {
     members: Vec<Arc<Checked>>,
     pub(crate) index: Index,
     hash: [u8; 32],
+    counts_secrets: bool,
+    has_alerts: bool,
 }
 
 impl PolicySet {
@@ -62,6 +64,8 @@ impl PolicySet {
             sources: CheckedSources::new(),
             vocabulary: Vocabulary::at(u32::MAX),
             members: Vec::new(),
+            counts_secrets: false,
+            has_alerts: false,
             index: Index::default(),
             hash: FieldHash::new(SET_LABEL).finish(),
         }
@@ -108,6 +112,8 @@ impl PolicySet {
             hash.field(name.as_bytes()).field(text.as_bytes());
         }
         Ok(Self {
+            counts_secrets: members.iter().any(|member| member.needs.has(Attribute::Secrets)),
+            has_alerts: members.iter().any(|member| member.alert.is_some()),
             sources,
             vocabulary,
             members,
@@ -141,6 +147,26 @@ impl PolicySet {
         self.members.iter().filter(asks).map(|member| &member.reference)
     }
 
+    /// The policies that use `context.approvals`.
+    pub fn asking_for_approvals(&self) -> impl Iterator<Item = &PolicyRef> {
+        self.members
+            .iter()
+            .filter(|member| member.needs.has(Attribute::Approvals))
+            .map(|member| &member.reference)
+    }
+
+    /// Whether a policy uses `context.secrets`.
+    #[must_use]
+    pub fn counts_secrets(&self) -> bool {
+        self.counts_secrets
+    }
+
+    /// Whether a policy has an `@alert`.
+    #[must_use]
+    pub fn has_alerts(&self) -> bool {
+        self.has_alerts
+    }
+
     /// Whether a policy names one of these groups of jobs. All other jobs can do nothing.
     #[must_use]
     pub fn names_job(&self, groups: &[String]) -> bool {
@@ -164,18 +190,73 @@ impl PolicySet {
         self.members.iter().map(|member| &member.reference)
     }
 
-    /// Decides a request. It is denied unless a policy permits it, none forbids it, and none that may apply fails.
-    ///
-    /// Pure: the same request and set give the same decision on every node, explanation included.
-    pub fn decide(&self, request: &Request<'_>) -> Decision {
-        let mut decision = Decision {
+    fn undecided(&self, request: &Request<'_>) -> Decision {
+        Decision {
             reason: Reason::NoPolicy,
             determining: Vec::new(),
             errors: Vec::new(),
             nearest: Vec::new(),
             set_hash: self.hash,
             inputs_digest: request.digest(),
+            risks: None,
+            alerts: Vec::new(),
+            heeds_approvals: false,
+        }
+    }
+
+    /// Denies a request whatever the policies say, for this reason.
+    pub fn suspend(&self, request: &Request<'_>, why: String) -> Decision {
+        Decision {
+            reason: Reason::Forbid,
+            errors: vec![DecisionError::Suspended(why)],
+            ..self.undecided(request)
+        }
+    }
+
+    /// Converts a request for policies with these needs. If they use the risk, it is summed first.
+    fn prepare(&self, request: &Request<'_>, mut needs: Needs, decision: &mut Decision) -> Result<Asked, BuildError> {
+        decision.heeds_approvals = needs.has(Attribute::Approvals);
+        if !needs.has(Attribute::Risk) || request.observed().and(request.rights()).is_none() {
+            return Asked::new(request, needs);
+        }
+        let of_risk = Request {
+            action: Action::Risk,
+            ..*request
         };
+        let candidates = self.index.candidates(&of_risk);
+        let rules = || {
+            candidates
+                .iter()
+                .filter_map(|number| self.member(*number))
+                .filter_map(|rule| Some((rule.points?, rule)))
+        };
+        needs = rules().fold(needs, |needs, (_, rule)| needs.and(rule.needs));
+        decision.heeds_approvals = needs.has(Attribute::Approvals);
+        let mut asked = Asked::new(&of_risk, needs)?;
+        let (is_satisfied, risks) = (asked.evaluator(), decision.risks.insert(Vec::new()));
+        for (points, rule) in rules() {
+            match is_satisfied(&rule.expression) {
+                Ok(true) => {
+                    risks.push((points, rule.reference.clone()));
+                    decision.alerts.extend(rule.alert.clone());
+                }
+                Ok(false) => {}
+                Err(message) => decision.errors.push(DecisionError::Policy {
+                    policy: rule.reference.clone(),
+                    message,
+                }),
+            }
+        }
+        drop(is_satisfied);
+        asked.turn_to(request.action, decision.risk().unwrap_or_default());
+        Ok(asked)
+    }
+
+    /// Decides a request. It is denied unless a policy permits it, none forbids it, and none that may apply fails.
+    ///
+    /// Pure: the same request and set give the same decision on every node, explanation included.
+    pub fn decide(&self, request: &Request<'_>) -> Decision {
+        let mut decision = self.undecided(request);
         if let Err(defect) = request.check() {
             return malformed(decision, defect);
         }
@@ -186,7 +267,7 @@ impl PolicySet {
         }
         let members = || candidates.iter().filter_map(|number| self.member(*number));
         let needs = members().fold(Needs::NONE, |needs, member| needs.and(member.needs));
-        let asked = match Asked::new(request, needs) {
+        let asked = match self.prepare(request, needs, &mut decision) {
             Ok(asked) => asked,
             Err(error) => {
                 decision.reason = Reason::EvaluationError;
@@ -230,6 +311,11 @@ impl PolicySet {
         } else {
             decision.nearest = self.nearest(request, &candidates);
         }
+        let flagging =
+            members().filter(|member| member.alert.is_some() && decision.determining.contains(&member.reference));
+        decision
+            .alerts
+            .extend(flagging.filter_map(|member| member.alert.clone()));
         decision
     }
 

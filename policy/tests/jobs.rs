@@ -86,7 +86,10 @@ fn a_refusal_says_that_a_policy_has_ended() {
 fn a_job_only_reads() {
     let set = compile(&format!("permit(principal in Group::{OWN:?}, action, resource);"));
     for action in Action::ALL {
-        let reads = matches!(action, Action::Read | Action::List | Action::ReadMetadata);
+        let reads = matches!(
+            action,
+            Action::Read | Action::List | Action::ReadMetadata | Action::Risk
+        );
         let asked = Ask { action, ..job(&[]) };
         assert_eq!(asked.of(&set).allowed(), reads, "{action:?}");
     }

@@ -39,6 +39,14 @@ const TENANTS: [&str; 2] = ["acme", "prod"];
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::from_cedarschema_str(SCHEMA_TEXT).expect("valid").0);
 
+/// The actions that clients ask for; nodes decide the others on the way.
+fn asked_for() -> Vec<Action> {
+    Action::ALL
+        .into_iter()
+        .filter(|action| !matches!(action, Action::Approve | Action::Risk))
+        .collect()
+}
+
 fn principal_scope() -> impl Strategy<Value = String> {
     let kind = || select(vec!["Agent", "Workload", "Operator", "Gateway", "Node"]);
     prop_oneof![
@@ -52,7 +60,7 @@ fn principal_scope() -> impl Strategy<Value = String> {
 }
 
 fn action_scope() -> impl Strategy<Value = String> {
-    let names: Vec<&str> = Action::ALL.iter().map(|action| action.name()).collect();
+    let names: Vec<&str> = asked_for().into_iter().map(Action::name).collect();
     let many = names.clone();
     prop_oneof![
         2 => Just("action".to_owned()),
@@ -149,7 +157,7 @@ fn question() -> impl Strategy<Value = Question> {
         groups,
         select(vec!["ops@acme", "other"]),
     );
-    (who, select(Action::ALL.to_vec()), resource, 0_u64..24 * 14, local).prop_map(
+    (who, select(asked_for()), resource, 0_u64..24 * 14, local).prop_map(
         |((kind, name, groups, owner), action, (tenant, path, choice), hours, local)| {
             let resource = match action {
                 // One in ten requests may be one that the schema does not have.
@@ -240,7 +248,7 @@ fn entities(ask: &Ask<'_>, strict: bool) -> (Entities, EntityUid, EntityUid) {
 }
 
 fn context(ask: &Ask<'_>) -> Value {
-    let mut context = json!({});
+    let mut context = json!({"approvals": 0});
     let mut times = |prefix: &str, ms: u64| {
         let hours = ms / 3_600_000;
         context[format!("{prefix}Time")] = json!(ms);
@@ -259,6 +267,14 @@ fn context(ask: &Ask<'_>) -> Value {
         context["sourceAddress"] = json!({ "__extn": { "fn": "ip", "arg": address } });
         if let Some(region) = local.region {
             context["sourceRegion"] = json!(region);
+        }
+        for (name, value) in [
+            ("statedPurpose", json!("")),
+            ("platform", json!([])),
+            ("secrets", json!(0)),
+            ("risk", json!(0)),
+        ] {
+            context[name] = value;
         }
         context["tlsGroup"] = json!(local.tls_group);
         context["clientKey"] = json!(

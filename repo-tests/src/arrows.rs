@@ -111,12 +111,18 @@ pub const ARROWS: &[(&str, &[&str])] = &[
             "symbolon-sabotage",
         ],
     ),
+    // Follows audit logs, and tells people.
+    (
+        "symbolon-desk",
+        &["symbolon-client", "symbolon-web", "symbolon-wire", "symbolon-crypto"],
+    ),
     // `symbolon dev` and `symbolon demo` start local clusters.
     (
         "symbolon-cli",
         &[
             "symbolon-client",
             "symbolon-proxy",
+            "symbolon-desk",
             "symbolon-gateway",
             "symbolon-web",
             "symbolon-logins",

@@ -85,6 +85,28 @@ bugs! {
     "Any reader of a role may renew or end the lease of another."
     AnyHolderOfALease "any-holder-of-a-lease" at "rotation/src/lease/account.rs" breaks "a lease needs the nodes' consent"
         Fails "rotation/tests/leases.rs" "leases::only_its_holder_has_a_lease";
+    // approvals
+    "Two keys of one person count as two approvals."
+    ApproverCountsTwice "approver-counts-twice" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "An approval counts after its end."
+    ApprovalNeverEnds "approval-never-ends" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "An agent's owner approves for it."
+    OwnerApproves "owner-approves" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "An approval counts for any path and action."
+    ApprovalCoversAll "approval-covers-all" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "An approval that was held back counts after its withdrawal."
+    LateApprovalCounts "late-approval-counts" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "One operator shortens a suspension."
+    SuspensionShortened "suspension-shortened" at "state/src/suspensions.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "People are registered before all nodes know them."
+    PersonTooEarly "person-too-early" at "state/src/identity.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::below_their_level_new_commands_leave_what_older_builds_leave";
     // crypto
     "The hash of an audit leaf is made as that of an inner node."
     LeafAsNode "leaf-as-node" at "crypto/src/merkle/mod.rs" breaks "claim 12"

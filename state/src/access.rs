@@ -1,11 +1,15 @@
 //! Access checks: the one place that turns a registered principal and a path into a Cedar request.
 
+use crate::approvals::{Given, grants};
 use crate::records::PrincipalRecord;
 use crate::view::Fault;
 use core::net::IpAddr;
 use std::sync::Arc;
-use symbolon_policy::{Action, Context, Decision, Local, PolicySet, Principal, PrincipalKind, Request, Resource};
+use symbolon_policy::{
+    Action, Context, Decision, Local, PolicySet, Principal, PrincipalKind, Request, Resource, Rights,
+};
 use symbolon_wire::ids::{PrincipalId, TenantId};
+use symbolon_wire::v1::Suspension;
 
 /// The name by which policies refer to the cluster's first tenant.
 pub const FIRST_TENANT_NAME: &str = "default";
@@ -21,6 +25,10 @@ pub struct LocalContext<'a> {
     pub tls_group: &'a str,
     /// The key with which the client authenticated the connection.
     pub client_key: &'a [u8; 32],
+    /// The purpose that the client states.
+    pub purpose: &'a str,
+    /// How many different secrets this key has asked for in this hour.
+    pub secrets: u32,
 }
 
 /// A principal that is registered and live at one index.
@@ -36,6 +44,12 @@ pub struct Subject {
     pub record: PrincipalRecord,
     /// The claims of a job's token.
     pub claims: Arc<[(String, String)]>,
+    /// The groups of the job whose token its connection has shown.
+    pub platform: Vec<String>,
+    /// What approvers have said.
+    pub approvals: Vec<Given>,
+    /// What operators have taken away; some may have ended.
+    pub suspensions: Vec<Suspension>,
 }
 
 impl Subject {
@@ -51,14 +65,26 @@ impl Subject {
             Wire::Operator => PrincipalKind::Operator,
             Wire::Gateway => PrincipalKind::Gateway,
             Wire::Node => PrincipalKind::Node,
+            Wire::Person => PrincipalKind::Person,
         };
         Ok(Self {
             id: PrincipalId::parse(&record.id).map_err(|_| broken.clone())?,
             tenant: TenantId::parse(&record.tenant).map_err(|_| broken)?,
             kind,
+            platform: Vec::new(),
+            approvals: Vec::new(),
+            suspensions: grants(&record)?.suspensions,
             record,
             claims: Arc::default(),
         })
+    }
+
+    /// The suspension that keeps it from a path at this log time. The path is empty for the root and the cluster.
+    #[must_use]
+    pub fn suspension(&self, path: &str, now_ms: u64) -> Option<&Suspension> {
+        self.suspensions
+            .iter()
+            .find(|one| one.lasts(now_ms) && one.covers(path))
     }
 
     fn principal(&self) -> Principal<'_> {
@@ -95,8 +121,39 @@ pub struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Evaluates the policies.
+    /// Evaluates the policies, unless a suspension covers the request.
     pub fn decide(&self, policies: &PolicySet) -> Decision {
+        self.decide_if_approved(policies, 0)
+    }
+
+    /// The same, as if so many more people had approved.
+    pub fn decide_if_approved(&self, policies: &PolicySet, more: u32) -> Decision {
+        if let Some(suspension) = self.subject.suspension(self.path.unwrap_or_default(), self.log_time_ms) {
+            let until = match suspension.until_ms {
+                0 => "until it is resumed".to_owned(),
+                until_ms => format!("for {} more min", (until_ms - self.log_time_ms).div_ceil(60_000)),
+            };
+            return policies.suspend(
+                &self.request(None),
+                format!("an operator has suspended it from {}, {until}", suspension.scope()),
+            );
+        }
+        let rights = Rights {
+            approvals: u32::try_from(self.counted(policies).yes.len()).unwrap_or_default() + more,
+            approving: None,
+            purpose: self.local.map_or("", |local| local.purpose),
+            platform: &self.subject.platform,
+            secrets: self.local.map_or(0, |local| local.secrets),
+        };
+        self.decide_with(policies, Some(rights))
+    }
+
+    /// By the policies alone.
+    pub(crate) fn decide_with(&self, policies: &PolicySet, rights: Option<Rights<'_>>) -> Decision {
+        policies.decide(&self.request(rights))
+    }
+
+    fn request<'a>(&'a self, rights: Option<Rights<'a>>) -> Request<'a> {
         let tenant = FIRST_TENANT_NAME;
         let resource = match self.path {
             None => Resource::Cluster,
@@ -104,7 +161,7 @@ impl Access<'_> {
             Some(path) if self.folder => Resource::Folder { tenant, path },
             Some(path) => Resource::Secret { tenant, path },
         };
-        policies.decide(&Request {
+        Request {
             principal: self.subject.principal(),
             action: self.action,
             resource,
@@ -118,7 +175,8 @@ impl Access<'_> {
                     tls_group: local.tls_group,
                     client_key: local.client_key,
                 }),
+                rights,
             },
-        })
+        }
     }
 }

@@ -5,6 +5,7 @@
 //! reach the idempotency table, so that nobody can fill another principal's share of it.
 
 use crate::access::Subject;
+use crate::approvals;
 use crate::identity;
 use crate::issuers;
 use crate::keys;
@@ -16,6 +17,7 @@ use crate::operators;
 use crate::policies;
 use crate::records::{Done, PrincipalUse};
 use crate::secrets;
+use crate::suspensions;
 use crate::versions::{self, VersionChange};
 use crate::view::{Fault, Records, View, load, store};
 use bytes::Bytes;
@@ -250,7 +252,7 @@ impl Machine {
             Ok(judged) => judged,
             Err(told) => return Ok((told, Vec::new())),
         };
-        let (outcome, effects) = match self.dispatch(records, place, &command, &author, &body_hash)? {
+        let (outcome, mut effects) = match self.dispatch(records, place, &command, &author, &body_hash)? {
             Ok(done) => {
                 let outcome = v1::Outcome {
                     version: done.version,
@@ -261,6 +263,7 @@ impl Machine {
             }
             Err(refusal) => (refusal.outcome(), Vec::new()),
         };
+        effects.extend(secrets::flagged(self, place, &author, &command, outcome.code));
         let done = Done {
             body_hash: Bytes::copy_from_slice(&body_hash),
             outcome: outcome.encode_to_vec().into(),
@@ -331,6 +334,10 @@ impl Machine {
             Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level)?.map(|()| principals_changed()),
             Payload::Suspend(suspend) => identity::suspend(records, suspend)?.map(|()| principals_changed()),
             Payload::Change(change) => identity::change(records, change, place.now_ms)?.map(|()| principals_changed()),
+            Payload::Limit(limit) => suspensions::add(records, limit, place.now_ms)?.map(|()| principals_changed()),
+            Payload::Approve(said) => {
+                approvals::apply(records, &self.policies, author, said, place.now_ms)?.map(|()| settled(said))
+            }
             Payload::SetIssuer(set) => issuers::set(records, set)?.map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove)?.map(issuers_changed),
         })
@@ -340,6 +347,19 @@ impl Machine {
 fn principals_changed() -> Success {
     Success {
         effects: vec![Effect::Principals],
+        ..Success::default()
+    }
+}
+
+fn settled(said: &v1::ApproveAccess) -> Success {
+    let settled = Effect::Settled {
+        holder: said.holder.clone(),
+        what: said.what.clone(),
+        refused: said.refused,
+    };
+    let settled = (said.until_ms != 0).then_some(settled);
+    Success {
+        effects: settled.into_iter().chain([Effect::Principals]).collect(),
         ..Success::default()
     }
 }

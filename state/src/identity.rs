@@ -168,7 +168,7 @@ fn registered_until(
     now_ms: u64,
     invited_until_ms: u64,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let checked = check_form(rules.roster, command, now_ms);
+    let checked = check_form(rules, command, now_ms);
     let (id, tenant) = match checked {
         Ok(checked) => checked,
         Err(refusal) => return Ok(Err(refusal)),
@@ -219,17 +219,21 @@ fn named(view: &(impl View + ?Sized), tenant: TenantId, name: &str, level: u32) 
 }
 
 fn check_form(
-    roster: &Roster,
+    rules: Rules<'_>,
     command: &v1::RegisterPrincipal,
     now_ms: u64,
 ) -> Result<(PrincipalId, TenantId), Refusal> {
     let malformed = |what: &str| Refusal::new(Code::Malformed, what);
     let id = PrincipalId::parse(&command.id).map_err(|_| malformed("a principal id has 16 bytes"))?;
     let tenant = TenantId::parse(&command.tenant).map_err(|_| malformed("a tenant id has 16 bytes"))?;
-    if tenant != roster.first_tenant {
+    if tenant != rules.roster.first_tenant {
         return Err(Refusal::new(Code::NotFound, "no such tenant"));
     }
-    match PrincipalKind::from_number(command.kind) {
+    // Older builds record their refusal of this kind, so this one must record the same.
+    let knows_people = rules.level >= levels::APPROVALS;
+    #[cfg(feature = "sabotage")]
+    let knows_people = knows_people || symbolon_sabotage::Bug::PersonTooEarly.on();
+    match PrincipalKind::from_number(command.kind).filter(|kind| knows_people || *kind != PrincipalKind::Person) {
         Some(kind) if registrable(kind) => {}
         Some(kind) => {
             return Err(Refusal::new(
@@ -345,7 +349,7 @@ fn retire_keys(records: &mut (impl Records + ?Sized), id: PrincipalId, spkis: &[
     Ok(())
 }
 
-fn registered(
+pub(crate) fn registered(
     view: &(impl View + ?Sized),
     id: &[u8],
 ) -> Result<Result<(PrincipalId, PrincipalRecord), Refusal>, Fault> {
@@ -451,6 +455,13 @@ pub(crate) fn change(
     }
     if let Err(refusal) = changed(&mut record, command, now_ms) {
         return Ok(Err(refusal));
+    }
+    if command.resume {
+        let grants = v1::Grants {
+            suspensions: Vec::new(),
+            ..crate::approvals::grants(&record)?
+        };
+        record.grants = prost::Message::encode_to_vec(&grants).into();
     }
     if !command.keys.is_empty()
         && let Err(refusal) = replace_keys(records, id, &mut record, &command.keys)?

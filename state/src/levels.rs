@@ -42,6 +42,9 @@ pub const LOST_SINCE: u32 = 7;
 /// The level from which nodes can be replaced.
 pub const SUCCESSION: u32 = 8;
 
+/// The level from which people are registered and approve, suspensions cover a part or a time, and policies see both.
+pub const APPROVALS: u32 = 9;
+
 /// The level of the next build, in tests of rolling upgrades. From it on, a write destroys the version
 /// [`NEXT_VERSIONS_KEPT`] before it, unless the secret's settings set a limit.
 #[cfg(feature = "sabotage")]
@@ -84,6 +87,7 @@ fn needed_for_kind(payload: &Payload) -> u32 {
         Payload::Suspend(_) | Payload::Change(_) => PRINCIPALS,
         // Older builds refuse a field that they do not know.
         Payload::LoseNode(lose) if lose.last.is_some() => LOST_SINCE,
+        Payload::Approve(_) | Payload::Limit(_) => APPROVALS,
         Payload::LoseNode(_) => LOST_NODES,
         Payload::SetIssuer(_) | Payload::RemoveIssuer(_) | Payload::Invite(_) | Payload::Join(_) => LOGINS,
         Payload::Put(_)

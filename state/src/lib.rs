@@ -8,6 +8,7 @@
 
 mod access;
 mod anchors;
+pub mod approvals;
 mod clock;
 mod commands;
 mod dealings;
@@ -27,6 +28,7 @@ pub mod rosters;
 mod sealing_sessions;
 mod secrets;
 mod signatures;
+mod suspensions;
 #[cfg(feature = "testing")]
 #[expect(
     clippy::expect_used,

@@ -89,6 +89,17 @@ pub enum Effect {
         /// The version.
         version: u64,
     },
+    /// A policy flags this change; the node completes the entry, and records it.
+    Flagged(Box<v1::AuditLeaf>),
+    /// An approver has settled attempts of this holder: approved them, or refused.
+    Settled {
+        /// The holder's id.
+        holder: Bytes,
+        /// What was named.
+        what: Vec<v1::Approved>,
+        /// Whether it is a no.
+        refused: bool,
+    },
     /// A change to report to the watchers of a secret. Other effects say what the node itself must do.
     Changed(v1::Change),
     /// Another policy set is in force.

@@ -45,6 +45,15 @@ pub fn owner(view: &(impl View + ?Sized), client_key: &Hash) -> Result<Option<Pr
 
 /// The principal with this id, if it is live at log time `now_ms`.
 pub fn principal(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> Result<Option<Subject>, Fault> {
+    let mut found = live(view, id, now_ms)?;
+    if let Some(subject) = &mut found {
+        subject.approvals = crate::approvals::given(view, &subject.record, now_ms)?;
+    }
+    Ok(found)
+}
+
+/// The same without its approvals.
+pub(crate) fn live(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> Result<Option<Subject>, Fault> {
     let Some(record) = load::<PrincipalRecord>(view, &keys::principal(id))? else {
         return Ok(None);
     };
@@ -397,6 +406,6 @@ fn boot(key: &[u8], value: bytes::Bytes) -> Result<v1::BootKeys, Fault> {
 pub fn registrable(kind: PrincipalKind) -> bool {
     matches!(
         kind,
-        PrincipalKind::Agent | PrincipalKind::Workload | PrincipalKind::Gateway
+        PrincipalKind::Agent | PrincipalKind::Workload | PrincipalKind::Gateway | PrincipalKind::Person
     )
 }

@@ -22,6 +22,7 @@ use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::{SecretId, TenantId};
 use symbolon_wire::limits::VERSIONS_MAX;
 use symbolon_wire::path::Path;
+use symbolon_wire::rights::ALERT;
 use symbolon_wire::{Code, v1};
 
 /// Longest time to live: 100 years, so that no sum of times can overflow.
@@ -206,6 +207,65 @@ pub(crate) fn check_tenant(author: &Subject, tenant: &[u8]) -> Result<(), Refusa
     }
 }
 
+fn decide(
+    machine: &Machine,
+    place: LogPosition<'_>,
+    author: &Subject,
+    (action, path): (Action, &str),
+    cas: Option<bool>,
+) -> symbolon_policy::Decision {
+    let access = Access {
+        subject: author,
+        action,
+        path: Some(path),
+        folder: false,
+        log_time_ms: place.now_ms,
+        cas: cas.filter(|_| machine.level >= levels::METADATA),
+        local: None,
+    };
+    match machine.level >= levels::APPROVALS {
+        true => access.decide(&machine.policies),
+        false => access.decide_with(&machine.policies, None),
+    }
+}
+
+/// The audit entry for a change of a secret that a policy flags with `@alert`. Other changes leave only their look-ups there.
+pub(crate) fn flagged(
+    machine: &Machine,
+    place: LogPosition<'_>,
+    author: &Subject,
+    command: &ParsedCommand,
+    code: u32,
+) -> Option<Effect> {
+    use v1::command_body::Payload;
+    let (action, path, cas) = match Some(&command.payload).filter(|_| machine.policies.has_alerts())? {
+        Payload::Put(put) => (Action::Write, &put.path, Some(put.cas)),
+        Payload::Delete(named) => (Action::Delete, &named.path, None),
+        Payload::Undelete(named) => (Action::Undelete, &named.path, None),
+        Payload::Destroy(named) => (Action::Destroy, &named.path, None),
+        Payload::Metadata(change) => (Action::WriteMetadata, &change.path, None),
+        _ => return None,
+    };
+    let decision = decide(machine, place, author, (action, path), cas);
+    let alerts = Vec::from_iter(decision.alerts().iter().take(4).map(|text| format!("{ALERT}{text}")));
+    (!alerts.is_empty() && (code == 0 || !decision.allowed())).then(|| {
+        Effect::Flagged(Box::new(v1::AuditLeaf {
+            log_time_ms: place.now_ms,
+            state_index: place.index,
+            principal: author.record.id.clone(),
+            principal_name: author.record.name.clone(),
+            action: action.name().to_owned(),
+            resource: path.clone(),
+            allowed: code == 0,
+            outcome: Code::from_number(code).map_or("allowed", Code::title).to_owned(),
+            code,
+            policies: alerts,
+            request_hash: Bytes::copy_from_slice(&command.body_hash()),
+            ..v1::AuditLeaf::default()
+        }))
+    })
+}
+
 /// Asks the policies. `cas`, for a write: whether its author states the version that it follows.
 pub(crate) fn permitted(
     machine: &Machine,
@@ -215,16 +275,7 @@ pub(crate) fn permitted(
     path: &Path,
     cas: Option<bool>,
 ) -> Result<(), Refusal> {
-    let access = Access {
-        subject: author,
-        action,
-        path: Some(path.as_str()),
-        folder: false,
-        log_time_ms: place.now_ms,
-        cas: cas.filter(|_| machine.level >= levels::METADATA),
-        local: None,
-    };
-    let decision = access.decide(&machine.policies);
+    let decision = decide(machine, place, author, (action, path.as_str()), cas);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
     let allowed = allowed || symbolon_sabotage::Bug::PolicyNotAskedAtApply.on();

@@ -157,13 +157,14 @@ fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_) => operators.identity_signatures,
         // Suspending is urgent and can be undone, so one operator is enough.
-        Payload::Suspend(_) => 1,
+        Payload::Suspend(_) | Payload::Limit(_) => 1,
         Payload::Put(_)
         | Payload::Delete(_)
         | Payload::Undelete(_)
         | Payload::Destroy(_)
         | Payload::Metadata(_)
         | Payload::Join(_)
+        | Payload::Approve(_)
         | Payload::Session(_) => 0,
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -101,6 +101,27 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// # Errors
 /// [`Failed`].
 pub async fn get(get: Get<'_>) -> Result<Bytes, Failed> {
+    ask(get, None).await
+}
+
+/// JSON, and further headers.
+type Sent<'a> = (String, &'a [(&'a str, String)]);
+
+/// Sends JSON to a webhook, which may be on this machine or in a private network. Any status from 200 to 299 is a success.
+///
+/// # Errors
+/// [`Failed`].
+pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<(), Failed> {
+    let to = Get {
+        url,
+        authorization: None,
+        inner: true,
+        bytes_max: 0,
+    };
+    ask(to, Some((json, headers))).await.map(drop)
+}
+
+async fn ask(get: Get<'_>, sent: Option<Sent<'_>>) -> Result<Bytes, Failed> {
     let uri: Uri = get.url.parse().map_err(|_| Failed::Url(get.url.to_owned()))?;
     let host = uri.host().unwrap_or_default().to_owned();
     let secure = match uri.scheme_str() {
@@ -108,13 +129,13 @@ pub async fn get(get: Get<'_>) -> Result<Bytes, Failed> {
         Some("http") if get.inner => false,
         _ => return Err(Failed::Url(get.url.to_owned())),
     };
-    match tokio::time::timeout(WITHIN, fetch(get, &uri, &host, secure)).await {
+    match tokio::time::timeout(WITHIN, fetch(get, sent, &uri, &host, secure)).await {
         Ok(fetched) => fetched,
         Err(_) => Err(Failed::Late(host)),
     }
 }
 
-async fn fetch(get: Get<'_>, uri: &Uri, host: &str, secure: bool) -> Result<Bytes, Failed> {
+async fn fetch(get: Get<'_>, sent: Option<Sent<'_>>, uri: &Uri, host: &str, secure: bool) -> Result<Bytes, Failed> {
     let unreachable = |why: String| Failed::Unreachable {
         host: host.to_owned(),
         why,
@@ -137,8 +158,17 @@ async fn fetch(get: Get<'_>, uri: &Uri, host: &str, secure: bool) -> Result<Byte
         value.set_sensitive(true);
         request = request.header(http::header::AUTHORIZATION, value);
     }
-    let request = request
-        .body(Empty::<Bytes>::new())
+    let is_post = sent.is_some();
+    let (json, headers) = sent.unwrap_or_default();
+    if is_post {
+        request = request
+            .method("POST")
+            .header(http::header::CONTENT_TYPE, "application/json");
+    }
+    let request = headers
+        .iter()
+        .fold(request, |request, (name, value)| request.header(*name, value))
+        .body(Full::<Bytes>::from(json))
         .map_err(|error| unreachable(error.to_string()))?;
     let cut = |why: String| Failed::Cut {
         host: host.to_owned(),
@@ -148,6 +178,9 @@ async fn fetch(get: Get<'_>, uri: &Uri, host: &str, secure: bool) -> Result<Byte
         .send_request(request)
         .await
         .map_err(|error| cut(error.to_string()))?;
+    if is_post && answer.status().is_success() {
+        return Ok(Bytes::new());
+    }
     if answer.status() != StatusCode::OK {
         let to = answer.headers().get(LOCATION).and_then(|to| to.to_str().ok());
         return Err(Failed::Status {

@@ -93,6 +93,8 @@ codes! {
     TooFarBehind = 420, Conflict, "the position lies further back than the nodes remember changes";
     /// The account of a lease is shut out or gone.
     LeaseOver = 421, Failure, "the lease is over, or somebody else's";
+    /// A policy permits it once enough people approve.
+    ApprovalMissing = 422, ApprovalPending, "an approval is missing";
     /// This principal has too many live commands.
     TooManyCommands = 429, Failure, "too many live commands of this principal";
     /// A failure inside the node; its log says more.

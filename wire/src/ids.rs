@@ -72,6 +72,8 @@ pub enum PrincipalKind {
     Gateway = 4,
     /// A cluster member; listed in the roster.
     Node = 5,
+    /// A person who is no operator, such as a team lead who approves.
+    Person = 6,
 }
 
 impl PrincipalKind {
@@ -83,6 +85,7 @@ impl PrincipalKind {
             3 => Self::Operator,
             4 => Self::Gateway,
             5 => Self::Node,
+            6 => Self::Person,
             _ => return None,
         })
     }
@@ -95,6 +98,7 @@ impl PrincipalKind {
             Self::Operator => "operator",
             Self::Gateway => "gateway",
             Self::Node => "node",
+            Self::Person => "person",
         }
     }
 }

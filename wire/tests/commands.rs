@@ -162,7 +162,7 @@ fn a_body_without_payload_is_refused() {
 #[test]
 fn a_kind_from_a_later_version_is_called_unknown() {
     let without = changed(|body| body.payload = None);
-    for number in [35, 36, 100] {
+    for number in [37, 38, 100] {
         let later = [without.to_vec(), bytes_field(number, b"what")].concat();
         assert_eq!(refusal_of_body(later), CommandError::UnknownKind, "field {number}");
     }

@@ -36,6 +36,7 @@ messages! {
     AnchorRequest AnchorReply ProofRequest ProofReply WatchRequest WatchReply Change
     PoliciesRequest PoliciesReply PrincipalsRequest PrincipalsReply Principal LoginRequest LoginReply IssuersRequest IssuersReply Issuer HeadReport Reported
     AuditLeaf
+    Approved ApproveAccess LimitPrincipal Suspension Approval Grants RightsRequest RightsReply AttemptsRequest AttemptsReply Attempt HoldersRequest HoldersReply Holder
     UnsealTerms UnsealKeys UnsealDealing SealedShare UnsealRequest UnsealPart UnsealReply UnsealStanding UnsealDrawn
 }
 

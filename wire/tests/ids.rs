@@ -25,12 +25,13 @@ fn the_numbers_of_principal_kinds_are_what_they_were() {
         (3, PrincipalKind::Operator, "operator"),
         (4, PrincipalKind::Gateway, "gateway"),
         (5, PrincipalKind::Node, "node"),
+        (6, PrincipalKind::Person, "person"),
     ];
     for (number, kind, name) in kinds {
         assert_eq!((kind as u32, kind.name()), (number, name));
         assert_eq!(PrincipalKind::from_number(number), Some(kind));
     }
-    for unknown in [0, 6, u32::MAX] {
+    for unknown in [0, 7, u32::MAX] {
         assert_eq!(PrincipalKind::from_number(unknown), None);
     }
 }

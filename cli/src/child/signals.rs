@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::raw::c_int;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use nix::sys::signal::Signal;
@@ -28,9 +29,17 @@ pub(crate) struct Arrived {
     pub(super) to_all: bool,
 }
 
+static WATCHED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a command runs, and decides what Ctrl-C means.
+pub(crate) fn are_watched() -> bool {
+    WATCHED.load(Ordering::Relaxed)
+}
+
 /// Reports these signals and the forwarded ones, from now on.
 pub(crate) fn watch(others: &[Signal]) -> io::Result<UnboundedReceiver<Arrived>> {
     let mut signals = SignalsInfo::<WithOrigin>::new(wanted(others))?;
+    WATCHED.store(true, Ordering::Relaxed);
     let (tell, told) = unbounded_channel();
     thread::spawn(move || {
         for origin in &mut signals {

@@ -21,7 +21,7 @@ use crate::settings::Settings;
 use crate::times::now_ms;
 
 /// The tenant's name in policies.
-const TENANT: &str = "default";
+pub(super) const TENANT: &str = "default";
 
 #[derive(Debug, Args)]
 #[command(
@@ -40,8 +40,14 @@ pub(crate) struct Access {
     action: Action,
 }
 
-fn action() -> impl TypedValueParser<Value = Action> {
-    PossibleValuesParser::new(Action::ALL.map(Action::name)).try_map(|name| {
+pub(super) fn action() -> impl TypedValueParser<Value = Action> {
+    PossibleValuesParser::new(
+        Action::ALL
+            .into_iter()
+            .filter(|action| *action != Action::Risk)
+            .map(Action::name),
+    )
+    .try_map(|name| {
         let mut all = Action::ALL.into_iter();
         all.find(|action| action.name() == name).ok_or("no such action")
     })
@@ -68,8 +74,14 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let [agent] = principals.as_slice() else {
             return Err(usage("name an agent or a path"));
         };
-        if let Some(why) = refused(agent, now_ms) {
+        if let Some(why) = refused(agent, "", now_ms) {
             say(&format!("note: {} is {why}: nodes refuse all its requests", agent.name));
+        }
+        for one in &agent.suspensions {
+            say(&format!(
+                "note: it is suspended from {}",
+                super::agent_change::suspension(one)
+            ));
         }
         let rules = rules(&set, agent, access.action, None)?;
         let nothing = format!("no policy lets {} {}", agent.name, access.action.name());
@@ -81,7 +93,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     let records = each_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
         allowed(
             name,
-            principal.and_then(|principal| refused(principal, now_ms)),
+            principal.and_then(|principal| refused(principal, path, now_ms)),
             verdict,
         )
     })?;
@@ -134,7 +146,7 @@ pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<W
     })
 }
 
-fn rules(
+pub(super) fn rules(
     set: &PolicySet,
     principal: &v1::Principal,
     action: Action,
@@ -147,8 +159,12 @@ fn rules(
         Some(Wire::Operator) => PrincipalKind::Operator,
         Some(Wire::Gateway) => PrincipalKind::Gateway,
         Some(Wire::Node) => PrincipalKind::Node,
+        Some(Wire::Person) => PrincipalKind::Person,
         None => return Err(bad(format!("{} is of an unknown kind", principal.name))),
     };
+    if action == Action::Approve && !matches!(kind, PrincipalKind::Person | PrincipalKind::Operator) {
+        return Ok(Vec::new());
+    }
     let id = principal.id.as_ref().try_into();
     let asked = Principal {
         kind,
@@ -188,9 +204,9 @@ fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource
     }
 }
 
-/// Why nodes refuse all requests of a principal.
-fn refused(principal: &v1::Principal, now_ms: u64) -> Option<&'static str> {
-    match principal.suspended {
+/// Why nodes refuse all requests of a principal for this path.
+fn refused(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'static str> {
+    match principal.suspended || principal.suspensions.iter().any(|one| one.covers(path)) {
         true => Some("suspended"),
         false => expired(principal, now_ms).then_some("expired"),
     }

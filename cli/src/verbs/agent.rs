@@ -15,8 +15,8 @@ use crate::output::{Record, say};
 use crate::progress::while_waiting;
 use crate::session::connect;
 use crate::settings::Settings;
-use crate::times::{Expiry, now_ms, parse_expiry, show_ms, time};
-use crate::verbs::agent_change::{AgentChange, change, rekey, resume, suspend};
+use crate::times::{Expiry, now_ms, parse_duration, parse_expiry, show_ms, time};
+use crate::verbs::agent_change::{AgentChange, change, rekey, resume, suspend, suspension};
 use crate::verbs::command::{self, Saving, submit_or_save};
 use crate::verbs::identity::Public;
 use crate::verbs::join::{Invite, invite};
@@ -45,11 +45,18 @@ pub(crate) enum Agent {
                             symbolon agent change spiffe://acme/agent/billing-bot --join invoices --leave trial"
     )]
     Change(AgentChange),
-    /// Refuse an agent's requests until it is resumed; one operator can do this alone
-    #[command(after_help = "Example:\n  symbolon agent suspend spiffe://acme/agent/billing-bot")]
+    /// Refuse an agent's requests, or some, or for a time; one operator can do this alone
+    #[command(
+        after_help = "Example:\n  symbolon agent suspend billing-bot\n  symbolon agent suspend billing-bot prod/finance --for 4h"
+    )]
     Suspend {
         /// SPIFFE ID, its last part, or principal id
         agent: String,
+        /// Only from this secret or folder
+        path: Option<String>,
+        /// Only for this long; until `agent resume` if left out
+        #[arg(long = "for", value_parser = parse_duration, value_name = "TIME")]
+        term: Option<std::time::Duration>,
         #[command(flatten)]
         saving: Saving,
     },
@@ -116,6 +123,7 @@ enum Kind {
     Agent,
     Workload,
     Gateway,
+    Person,
 }
 
 impl Kind {
@@ -124,6 +132,7 @@ impl Kind {
             Self::Agent => PrincipalKind::Agent as u32,
             Self::Workload => PrincipalKind::Workload as u32,
             Self::Gateway => PrincipalKind::Gateway as u32,
+            Self::Person => PrincipalKind::Person as u32,
         }
     }
 }
@@ -154,6 +163,10 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
                 "symbolon --identity {} get PATH   (what policies allow it: symbolon policy show)",
                 private_half(&register.public).display()
             );
+            let next = match register.kind {
+                Kind::Person => "symbolon allow AGENT --read PATH --if-approved-by GROUP --expires 365d".to_owned(),
+                _ => next,
+            };
             let payload = Payload::Register(v1::RegisterPrincipal {
                 id: Bytes::copy_from_slice(public.principal.bytes()),
                 tenant: Bytes::copy_from_slice(client.roster().first_tenant.bytes()),
@@ -197,7 +210,12 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             submit(&client, payload, told, saving, settings).await
         }
         Agent::Change(verb) => change(verb, settings).await,
-        Agent::Suspend { agent, saving } => suspend(agent, saving, settings).await,
+        Agent::Suspend {
+            agent,
+            path,
+            term,
+            saving,
+        } => suspend(agent, (path.as_deref(), *term), saving, settings).await,
         Agent::Resume { agent, saving } => resume(agent, saving, settings).await,
         Agent::Rekey { agent, keys, saving } => rekey(agent, keys, saving, settings).await,
     }
@@ -225,7 +243,7 @@ pub(super) async fn submit(
     let operators = while_waiting("asking for the operators", client.operators()).await?;
     let change = command::SignedChange {
         signatures_needed: match payload {
-            Payload::Suspend(_) => 1,
+            Payload::Suspend(_) | Payload::Limit(_) => 1,
             _ => operators.identity_signatures,
         },
         payload,
@@ -306,6 +324,10 @@ fn listed(principal: &v1::Principal, now_ms: u64) -> Record {
         .with("expires", time(principal.expires_ms))
         .with("expired", expired(principal, now_ms))
         .with("suspended", principal.suspended)
+        .with(
+            "suspended_from",
+            Vec::from_iter(principal.suspensions.iter().map(suspension)),
+        )
         .with("invited_until", time(principal.invited_until_ms))
         .with("groups", principal.groups.clone())
         .with("principal", hex::encode(&principal.id))

@@ -81,20 +81,64 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
 }
 
 /// `agent suspend`.
-pub(super) async fn suspend(agent: &str, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
+pub(super) async fn suspend(
+    agent: &str,
+    (path, term): (Option<&str>, Option<std::time::Duration>),
+    saving: &Saving,
+    settings: &Settings,
+) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let found = changeable(&client, agent).await?;
-    let (done, record, _) = told(&found, "is suspended: nodes refuse its requests");
-    let told = (done, record, format!("symbolon agent resume {}", found.name));
-    let payload = Payload::Suspend(v1::SuspendPrincipal { id: found.id });
-    submit(&client, payload, told, saving, settings).await
+    let id = found.id.clone();
+    let (payload, what) = if path.is_none() && term.is_none() {
+        (
+            Payload::Suspend(v1::SuspendPrincipal { id }),
+            "is suspended: nodes refuse its requests".to_owned(),
+        )
+    } else {
+        let path = path
+            .map(|path| crate::session::secret_path(path.trim_end_matches('/')))
+            .transpose()?;
+        let now_ms = client.ask_the_time().await;
+        let new = v1::Suspension {
+            path: path.map(|path| path.to_string()).unwrap_or_default(),
+            until_ms: term.map_or(0, |term| now_ms.saturating_add(crate::times::ms(term))),
+        };
+        let others = found
+            .suspensions
+            .iter()
+            .filter(|old| !new.includes(old))
+            .chain([&new])
+            .map(suspension);
+        let what = format!("is suspended from {}", Vec::from_iter(others).join(", and from "));
+        (
+            Payload::Limit(v1::LimitPrincipal {
+                id,
+                suspension: Some(new),
+            }),
+            what,
+        )
+    };
+    let (done, record, _) = told(&found, &what);
+    let next = format!("symbolon agent resume {}   (ends all its suspensions)", found.name);
+    submit(&client, payload, (done, record, next), saving, settings).await
+}
+
+/// `prod/finance until 2027-01-15T07:20:00.000Z`.
+pub(super) fn suspension(one: &v1::Suspension) -> String {
+    let until = if one.until_ms == 0 {
+        "it is resumed".to_owned()
+    } else {
+        show_ms(one.until_ms)
+    };
+    format!("{} until {until}", one.scope())
 }
 
 /// `agent resume`.
 pub(super) async fn resume(agent: &str, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let found = changeable(&client, agent).await?;
-    if !found.suspended {
+    if !found.suspended && found.suspensions.is_empty() {
         return Err(usage(format!("{} is not suspended", found.name)).next("symbolon agent list"));
     }
     let payload = Payload::Change(v1::ChangePrincipal {

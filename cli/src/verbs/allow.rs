@@ -32,6 +32,7 @@ const MADE_BY: &str = "// Made by: symbolon allow ";
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
+                  symbolon allow billing-bot --read prod/db --if-approved-by leads --expires 365d\n  \
                   symbolon allow github:acme/shop --branch main --read prod/shop --expires 90d\n  \
                   symbolon allow prod-k8s:shop/web --read prod/shop --expires 2027-06-30\n\n\
                   The policy is a file in --policies, for your repository. Run the command again to renew it."
@@ -46,6 +47,9 @@ pub(crate) struct Allow {
     /// Until when: 90d, or 2027-06-30
     #[arg(long, value_parser = parse_expiry, value_name = "TIME", allow_hyphen_values = true)]
     expires: Expiry,
+    /// Only while a person of this group has approved it (symbolon approve)
+    #[arg(long, value_name = "GROUP")]
+    if_approved_by: Option<String>,
     /// Only jobs on this branch, such as main or 'release/*'
     #[arg(long, conflicts_with = "tag")]
     branch: Option<String>,
@@ -118,7 +122,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         done: format!(
             "{} may read {} until {}",
             subject.shown,
-            allow.read.join(", "),
+            allow.what(),
             until(expires_ms)
         ),
         record,
@@ -143,6 +147,9 @@ async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
             .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
         _ => error,
     })?;
+    if let Some(group) = &allow.if_approved_by {
+        check_approvers(client, group, &found).await?;
+    }
     let mut kind = PrincipalKind::from_number(found.kind)
         .map_or("unknown", PrincipalKind::name)
         .to_owned();
@@ -160,13 +167,39 @@ async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
     })
 }
 
+/// Warns if nobody could approve.
+async fn check_approvers(client: &Client, group: &String, holder: &v1::Principal) -> Result<(), Error> {
+    secret_path(group)?;
+    let all = while_waiting("asking for principals", client.principals())
+        .await?
+        .principals;
+    let mut people = all
+        .iter()
+        .filter(|one| [PrincipalKind::Person as u32, PrincipalKind::Operator as u32].contains(&one.kind));
+    if !people.any(|one| one.groups.contains(group) && ![&one.owner, &one.name].contains(&&holder.owner)) {
+        say(&format!(
+            "warning: {group} has no person yet, beside this agent's owner: symbolon agent register FILE.pub --kind person --group {group}"
+        ));
+    }
+    Ok(())
+}
+
 impl Allow {
+    fn what(&self) -> String {
+        let condition = self
+            .if_approved_by
+            .iter()
+            .map(|group| format!(", if approved by {group},"));
+        self.read.join(", ") + &String::from_iter(condition)
+    }
+
     /// The words after `symbolon allow` that renew the policy.
     fn again(&self) -> String {
         let mut words = vec![self.whom.clone()];
         let options = [
             ("--branch", &self.branch),
             ("--tag", &self.tag),
+            ("--if-approved-by", &self.if_approved_by),
             ("--environment", &self.environment),
         ];
         let options = options
@@ -252,6 +285,12 @@ fn quoted(text: &str) -> Result<String, Error> {
 }
 
 async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Result<Subject, Error> {
+    if allow.if_approved_by.is_some() {
+        return Err(
+            usage("jobs get no approvals here: their platform has reviewers for environments")
+                .next("--environment NAME"),
+        );
+    }
     let issuer: &v1::SetIssuer = &issuer::find(client, platform).await?.set.unwrap_or_default();
     let whom = while_waiting("asking who that is", whom(issuer, who)).await?;
     if !allow.also_by_outsiders {
@@ -306,26 +345,47 @@ async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Resu
 
 fn policy(allow: &Allow, subject: &Subject, resources: &[String], (file, expires_ms): (&str, u64)) -> String {
     let until = until(expires_ms);
-    let mut conditions = subject.conditions.clone();
-    conditions.push(format!("context.logTime < {expires_ms} // {until}"));
+    let ends = [format!("context.logTime < {expires_ms} // {until}")];
     let id = file.trim_end_matches(".cedar");
     let words = crate::output::printable(&subject.whom.name);
     let mut text = format!(
         "{MADE_BY}{}\n// {words} reads {} until {until}.\n",
         allow.again(),
-        allow.read.join(", ")
+        allow.what()
     );
     for (number, resource) in resources.iter().enumerate() {
         let id = match number {
             0 => id.to_owned(),
             number => format!("{id}-{}", number + 1),
         };
-        text.push_str(&format!(
-            "@id(\"{id}\")\npermit(\n  {},\n  action in [Action::\"read\", Action::\"list\", \
-             Action::\"readMetadata\"],\n  {resource}\n) when {{\n  {}\n}};\n",
-            subject.scope,
-            conditions.join(" &&\n  "),
-        ));
+        let mut permit = |id: &str, scope: &str, actions: &[&str], conditions: &[&[String]]| {
+            let actions = Vec::from_iter(actions.iter().map(|action| format!("Action::\"{action}\""))).join(", ");
+            let conditions = conditions.concat().join(" &&\n  ");
+            text.push_str(&format!("@id(\"{id}\")\npermit(\n  {scope},\n  action in [{actions}],\n  {resource}\n) when {{\n  {conditions}\n}};\n"));
+        };
+        let (scope, who) = (&subject.scope, &subject.conditions);
+        let Some(group) = &allow.if_approved_by else {
+            permit(&id, scope, &["read", "list", "readMetadata"], &[who, &ends]);
+            continue;
+        };
+        permit(
+            &id,
+            scope,
+            &["read"],
+            &[who, &["context.approvals >= 1".to_owned()], &ends],
+        );
+        // So that it can ask for all secrets of a folder at once.
+        permit(&format!("{id}-list"), scope, &["list", "readMetadata"], &[who, &ends]);
+        let what = [
+            "context.approvedAction == \"read\"".to_owned(),
+            format!("context.holder == \"{words}\""),
+        ];
+        permit(
+            &format!("{id}-approve"),
+            &format!("principal in Group::\"{group}\""),
+            &["approve"],
+            &[&what, &ends],
+        );
     }
     text
 }

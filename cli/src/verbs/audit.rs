@@ -5,16 +5,16 @@ use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
+use symbolon_client::Client;
 use symbolon_client::audit::{self, Audited};
-use symbolon_client::{AuditPage, AuditRange, Client};
 use symbolon_crypto::Hash;
+use symbolon_desk::follow::{Cursor, Entry, Follower};
 use symbolon_policy::Action;
+use symbolon_wire::Code;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::path::Path as SecretPath;
 use symbolon_wire::v1::AuditLeaf;
-use symbolon_wire::{Code, audit as leaves};
 use tokio::task::JoinSet;
 
 use super::audit_scan::scan;
@@ -287,106 +287,39 @@ pub(super) async fn chosen(client: &Client, node: Option<u16>) -> Result<Vec<u16
     }
 }
 
-/// One entry of one log.
-pub(super) struct Entry {
-    pub(super) node: u16,
-    pub(super) index: u64,
-    pub(super) leaf: AuditLeaf,
-}
-
-/// How far one log has been read.
-struct Cursor {
-    node: u16,
-    next: Option<u64>,
-}
-
 async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     let client = match tail.follow {
         true => connect_for_long(settings).await?,
         false => connect(settings).await?,
     };
-    let mut cursors: Vec<Cursor> = chosen(&client, tail.node)
-        .await?
-        .into_iter()
-        .map(|node| Cursor { node, next: None })
-        .collect();
-    let mut entries = round(&client, &mut cursors, tail.limit).await?;
-    if !tail.follow {
-        show_all(&entries, tail.wide, settings)?;
-        return Ok(crate::DONE);
-    }
-    // Nodes log each read by an auditor who is not an operator; showing these entries would never end.
-    let own = client.identity().principal();
+    let mut nodes = chosen(&client, tail.node).await?;
+    let (mut follower, mut patience) = (
+        Follower::new(client.clone(), Cursor::new(), tail.limit),
+        2 * settings.timeout,
+    );
     loop {
+        let turn = while_waiting("asking for entries", follower.turn(&nodes, patience)).await?;
+        for (node, error) in &turn.failed {
+            say(&format!("warning: node {node}: {}", error.message));
+        }
+        if !tail.follow {
+            return show_all(&turn.entries, tail.wide, settings).map(|()| crate::DONE);
+        }
+        let own = client.identity().principal();
         let others =
             |entry: &&Entry| entry.leaf.action != Action::ReadAudit.name() || entry.leaf.principal != own.0[..];
-        for entry in entries.iter().filter(others) {
+        for entry in turn.entries.iter().filter(others) {
             settings.output.streamed(&record(entry), &line(entry))?;
         }
-        tokio::time::sleep(FOLLOW_EVERY).await;
-        entries = round(&client, &mut cursors, AUDIT_PAGE_MAX).await?;
-    }
-}
-
-/// The new entries of all logs, sorted by time. Warns about a node that does not answer, and asks it again in the next
-/// round; fails if no node answers.
-async fn round(client: &Client, cursors: &mut [Cursor], limit: u32) -> Result<Vec<Entry>, Error> {
-    let (mut entries, mut answered) = (Vec::new(), 0);
-    let mut failed = None;
-    // Ask in parallel: an unreachable node must not use up the time of the others.
-    let mut asking = JoinSet::new();
-    for (place, cursor) in cursors.iter().enumerate() {
-        let range = match cursor.next {
-            None => AuditRange::Tail { limit },
-            Some(index) => AuditRange::From { index, limit },
-        };
-        let (client, node) = (client.clone(), cursor.node);
-        asking.spawn(async move { (place, client.audit(node, range).await) });
-    }
-    for (place, page) in while_waiting("asking for entries", asking.join_all()).await {
-        let Some(cursor) = cursors.get_mut(place) else {
-            continue;
-        };
-        // An invalid answer of one node must not hide the entries of the others.
-        let shown = page.and_then(|page| decoded(cursor.node, page));
-        match shown {
-            Ok((found, next)) => {
-                answered += 1;
-                entries.extend(found);
-                cursor.next = Some(next);
-            }
-            Err(error) => {
-                say(&format!("warning: node {}: {}", cursor.node, error.message));
-                failed = Some(error);
-            }
+        if !turn.more {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+        }
+        patience = FOLLOW_EVERY;
+        if tail.node.is_none() {
+            // Others may have taken the places of lost ones.
+            nodes = client.roster().indices();
         }
     }
-    match failed {
-        Some(error) if answered == 0 => Err(error),
-        _ => {
-            entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
-            Ok(entries)
-        }
-    }
-}
-
-/// The entries of a page, and where the next one begins.
-fn decoded(node: u16, page: AuditPage) -> Result<(Vec<Entry>, u64), Error> {
-    let mut index = page.from + page.archived.len() as u64;
-    let mut entries = Vec::with_capacity(page.leaves.len());
-    for leaf in page.leaves {
-        let leaf = decode(node, index, leaf)?;
-        entries.push(Entry { node, index, leaf });
-        index += 1;
-    }
-    Ok((entries, index))
-}
-
-pub(super) fn decode(node: u16, index: u64, leaf: Bytes) -> Result<AuditLeaf, Error> {
-    leaves::decode(leaf).map_err(|bad| {
-        Error::new(Code::AuditBroken, format!("entry {index} of node {node}: {bad}"))
-            .next(format!("symbolon audit verify --node {node}"))
-    })
 }
 
 fn show_all(entries: &[Entry], wide: bool, settings: &Settings) -> Result<(), Error> {
@@ -580,7 +513,7 @@ mod tests {
 
     #[test]
     fn an_entry_that_does_not_decode_is_named() {
-        let error = decode(2, 7, Bytes::from_static(b"\xff")).unwrap_err();
+        let error = symbolon_desk::follow::decode(2, 7, bytes::Bytes::from_static(b"\xff")).unwrap_err();
         assert_eq!(error.code, Code::AuditBroken);
         assert!(error.message.contains("entry 7 of node 2"), "{error}");
     }

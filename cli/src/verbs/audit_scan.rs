@@ -14,8 +14,8 @@ use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 
-use super::audit::{Entry, decode};
 use crate::failure::{Error, file, usage};
+use symbolon_desk::follow::{Entry, decode};
 
 /// A node's own clock and log time are at most this far apart while it decides.
 const CLOCKS_APART_MS: u64 = 60_000;

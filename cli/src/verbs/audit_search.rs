@@ -10,7 +10,7 @@ use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
-use super::audit::{Entry, chosen, decision, resource};
+use super::audit::{chosen, decision, resource};
 use super::audit_scan::{Archives, Scanned, Span, scan};
 use crate::failure::{Error, usage};
 use crate::output::{Output, Record, counted, printable, say};
@@ -18,6 +18,7 @@ use crate::progress::while_waiting;
 use crate::session::connect_for_long;
 use crate::settings::Settings;
 use crate::times::{brief as brief_time, now_ms, parse_past, time};
+use symbolon_desk::follow::Entry;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Search {

@@ -287,6 +287,7 @@ fn may_sign(
         | Payload::Remove(_)
         | Payload::Rekey(_)
         | Payload::Suspend(_)
+        | Payload::Limit(_)
         | Payload::Change(_)
         | Payload::SetOperators(_)
         | Payload::GoOn(_)
@@ -303,6 +304,7 @@ fn may_sign(
         | Payload::Remove(_)
         | Payload::Rekey(_)
         | Payload::Suspend(_)
+        | Payload::Limit(_)
         | Payload::Change(_)
         | Payload::SetOperators(_)
         | Payload::GoOn(_)
@@ -317,6 +319,7 @@ fn may_sign(
             Err(told.next("choose an operator's identity with --identity FILE"))
         }
         Payload::Put(_)
+        | Payload::Approve(_)
         | Payload::Delete(_)
         | Payload::Undelete(_)
         | Payload::Destroy(_)
@@ -441,6 +444,28 @@ fn meaning(command: &ParsedCommand) -> (&'static str, String) {
             "agent rekey",
             format!("{}, keys {}", hex::encode(&one.id), fingerprints(&one.keys).join(", ")),
         ),
+        Payload::Limit(one) => {
+            let limit = super::agent_change::suspension(&one.suspension.clone().unwrap_or_default());
+            ("agent suspend", format!("{} from {limit}", hex::encode(&one.id)))
+        }
+        Payload::Approve(said) => {
+            let kind = if said.until_ms == 0 {
+                "approve --withdraw"
+            } else if said.refused {
+                "approve --refuse"
+            } else {
+                "approve"
+            };
+            (
+                kind,
+                format!(
+                    "{}: {} until {}",
+                    said.holder_name,
+                    v1::Approved::in_words(&said.what),
+                    show_ms(said.until_ms)
+                ),
+            )
+        }
         Payload::Suspend(one) => ("agent suspend", hex::encode(&one.id)),
         Payload::Change(one) => (
             "agent change",

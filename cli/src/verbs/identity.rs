@@ -15,7 +15,7 @@ use crate::failure::{Error, local, usage};
 use crate::output::{Record, say};
 use crate::session;
 use crate::settings::{Readers, Settings, replace_file};
-use crate::text;
+use crate::{passphrase, text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Identity {
@@ -36,6 +36,11 @@ pub(crate) enum Identity {
         after_help = "Example:\n  symbolon identity show\n  symbolon identity show --identity bot.identity -o json"
     )]
     Show,
+    /// Give the identity that is in use a passphrase, or another one
+    #[command(
+        after_help = "Example:\n  symbolon identity passphrase --identity lead.identity\n\nEvery command asks for it then."
+    )]
+    Passphrase,
 }
 
 #[derive(Debug, clap::Args)]
@@ -46,6 +51,9 @@ pub(crate) struct New {
     /// File to write; the public half for operators goes to FILE.pub
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// Encrypt the key with a passphrase, which every command asks for; approvers need one
+    #[arg(long)]
+    passphrase: bool,
 }
 
 /// The public half of an identity, as a file.
@@ -99,12 +107,39 @@ pub(crate) fn new_operator(new: &New, settings: &Settings) -> Result<u8, Error> 
 pub(crate) fn identity(verb: Identity, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Identity::New { new, principal } => make(&new, principal.as_deref(), settings),
+        Identity::Passphrase => protect(settings),
         Identity::Show => {
             let key = session::identity(settings)?;
             settings.output.one(&shown(&key))?;
             Ok(crate::DONE)
         }
     }
+}
+
+fn protect(settings: &Settings) -> Result<u8, Error> {
+    let key = session::identity(settings)?;
+    // Through a link, the key would stay where it is.
+    let path = settings
+        .identity
+        .as_ref()
+        .and_then(|path| path.canonicalize().ok())
+        .filter(|path| path.is_file());
+    let path = path.ok_or_else(|| usage("the identity in use is no file").next("--identity FILE"))?;
+    if settings
+        .dev_folder
+        .as_ref()
+        .is_some_and(|folder| path.starts_with(folder))
+    {
+        return Err(
+            usage("symbolon dev needs this identity as it is").next("make one for approvals: docs/approvals.md")
+        );
+    }
+    key.save_with(&path, Overwrite::Replace, Some(&passphrase::choose()?))?;
+    say(&format!(
+        "{} opens only with this passphrase now; earlier copies of the file stay as they are",
+        path.display()
+    ));
+    Ok(crate::DONE)
 }
 
 fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, Error> {
@@ -118,7 +153,10 @@ fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, E
         let bad = || usage("--principal takes an id of 32 hex digits").next("symbolon agent list");
         key = key.registered_as(principal_id(principal).ok_or_else(bad)?);
     }
-    key.save(&new.out, Overwrite::Never)?;
+    let chosen = (new.passphrase && !new.out.exists())
+        .then(passphrase::choose)
+        .transpose()?;
+    key.save_with(&new.out, Overwrite::Never, chosen.as_ref())?;
     let mut public_path = new.out.clone().into_os_string();
     public_path.push(".pub");
     let public = PublicFile {

@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod agent;
 mod agent_change;
 pub(crate) mod allow;
+pub(crate) mod approve;
 pub(crate) mod audit;
 mod audit_scan;
 mod audit_search;
@@ -29,9 +30,11 @@ mod made_policies;
 pub(crate) mod mcp;
 pub(crate) mod metadata;
 pub(crate) mod node;
+pub(crate) mod notify;
 pub(crate) mod operators;
 pub(crate) mod policy;
 mod policy_files;
+mod policy_try;
 pub(crate) mod prove;
 pub(crate) mod rotation;
 pub(crate) mod run;
@@ -139,6 +142,8 @@ async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Rotation(verb) => rotation::rotations(&verb, settings).await,
         Verb::Gateway(verb) => gateway::gateway(&verb, settings).await,
         Verb::Lease(verb) => lease::leases(&verb, settings).await,
+        Verb::Approve(verb) => approve::approve(&verb, settings).await,
+        Verb::Notify(verb) => notify::notify(&verb, settings).await,
         Verb::Access(access) => access::access(&access, settings).await,
         Verb::Run(run) => run::run(&run, settings).await,
         Verb::Mcp(mcp) => mcp::mcp(mcp, settings).await,

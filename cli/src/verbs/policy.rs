@@ -34,6 +34,12 @@ pub(crate) enum Policy {
         #[arg(long)]
         text: bool,
     },
+    /// Decide one request by these files, without a cluster
+    #[command(
+        after_help = "Example:\n  symbolon policy try policies/ clinic/finance/q3 --group analyzers --at 03:00 --from 10.0.0.7\n\n\
+                            It ends with 0 if the request is allowed, 4 if it is refused, and 5 if approvals are missing."
+    )]
+    Try(Box<super::policy_try::Try>),
     /// Check files without a cluster
     #[command(after_help = "Example:\n  symbolon policy check policies/")]
     Check {
@@ -57,6 +63,7 @@ pub(crate) struct Apply {
 
 pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Error> {
     match verb {
+        Policy::Try(asked) => super::policy_try::try_out(asked, settings),
         Policy::Check { paths } => {
             let set = compile(&sources(paths)?)?;
             possible(&set)?;
@@ -75,6 +82,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             let client = connect(settings).await?;
             let current = while_waiting("asking for the current policies", client.policies()).await?;
             say(&differences(&current.sources, &sources));
+            warn_of_rotations(&client, &set).await?;
             if let Some(warning) = locks_out(&set)? {
                 say(&warning);
                 // Who runs a script has read it before.
@@ -129,6 +137,39 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
     }
 }
 
+/// Gateways and timers wait for no approval.
+async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) -> Result<(), Error> {
+    use symbolon_policy::{Action, Effect};
+    let forbids = Vec::from_iter(
+        set.asking_for_approvals()
+            .filter(|policy| policy.effect == Effect::Forbid),
+    );
+    if forbids.is_empty() {
+        return Ok(());
+    }
+    let all = while_waiting("asking for principals", client.principals())
+        .await?
+        .principals;
+    let gateway = symbolon_wire::ids::PrincipalKind::Gateway as u32;
+    for one in all
+        .iter()
+        .filter(|one| one.kind == gateway || one.groups.iter().any(|group| group == "rotators"))
+    {
+        let [reads, writes] = [Action::Read, Action::Write].map(|action| super::access::rules(set, one, action, None));
+        if let Some(rule) = reads?
+            .into_iter()
+            .chain(writes?)
+            .find(|rule| forbids.contains(&&rule.policy))
+        {
+            say(&format!(
+                "warning: {} may cover {}, which waits for no approval: its rotations and leases would fail for {}",
+                rule.policy, one.name, rule.resource
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The policies in force, as nodes return them.
 pub(super) fn in_force(current: &v1::PoliciesReply) -> Result<PolicySet, Error> {
     let sources = current.sources.iter().map(|source| Source {
@@ -168,7 +209,7 @@ fn listed(set: &PolicySet) -> Vec<Record> {
 }
 
 /// Reads files and folders, and names the files that it leaves out.
-fn sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
+pub(super) fn sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
     let collected = collect(paths)?;
     if !collected.left_out.is_empty() {
         let names: Vec<String> = collected
@@ -236,7 +277,7 @@ fn possible(set: &PolicySet) -> Result<(), Error> {
             // Of jobs: PLATFORM:CLAIM=VALUE.
             "Group" if name.id.contains(':') => return None,
             "Secret" | "Folder" | "Group" => Path::parse(&name.id).err()?,
-            "Agent" | "Workload" | "Operator" | "Gateway" => SpiffeId::parse_typed(&name.id).err()?,
+            "Agent" | "Workload" | "Operator" | "Gateway" | "Person" => SpiffeId::parse_typed(&name.id).err()?,
             _ => return None,
         };
         let instead = name.id.trim().to_lowercase().replace(' ', "-");

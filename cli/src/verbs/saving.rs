@@ -128,10 +128,12 @@ pub(super) async fn deliver(
     let mut message = client.build_command(payload, Options::default().command_life);
     client.sign_command(&mut message)?;
     let done = while_waiting("submitting", send(client, message)).await;
-    let done = done.map_err(|error| match error.code {
-        Code::TooFewSignatures => error.next(COLLECT),
-        _ => error,
-    })?;
+    let done = crate::upgrade::explained(client, done)
+        .await
+        .map_err(|error| match error.code {
+            Code::TooFewSignatures => error.next(COLLECT),
+            _ => error,
+        })?;
     Ok(Delivered::Submitted(done))
 }
 

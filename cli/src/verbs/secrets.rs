@@ -26,12 +26,13 @@ use crate::github;
 use crate::names::variable;
 use crate::output::{Record, say, write_bytes};
 use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
+use crate::session::secret_path;
 use crate::settings::Settings;
 use crate::text;
 use crate::times::{parse_lifetime, ttl_ms};
 use crate::values::{self, Source};
 use crate::verbs::{batch, prove};
+use crate::waiting::Waiting;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon put prod/stripe/key @key.txt\n  \
@@ -56,9 +57,19 @@ pub(crate) struct Put {
     /// Only if the latest version is this one; 0: only if there is none
     #[arg(long, value_name = "VERSION")]
     cas: Option<u64>,
-    /// When to answer
-    #[arg(long, value_enum, default_value_t = Wait::Committed)]
-    wait: Wait,
+    /// Until it is committed (by a quorum; the default), verified (by one more than the threshold) or full (by all nodes); or
+    /// a time such as 10m, for an approval (repeatable)
+    #[arg(long, value_parser = Wait::parse, value_name = "LEVEL|TIME")]
+    wait: Vec<Wait>,
+    /// Why; for approvers and the audit logs
+    #[arg(
+        long,
+        default_value = "",
+        hide_default_value = true,
+        conflicts_with = "batch",
+        value_name = "TEXT"
+    )]
+    purpose: String,
     /// Drop one line end at the end, that of Windows as well
     #[arg(long)]
     trim_newline: bool,
@@ -73,30 +84,42 @@ pub(crate) struct Put {
     batch: Option<PathBuf>,
 }
 
-/// Levels of a write (docs/specs/submit.md).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+/// What a write waits for.
+#[derive(Debug, Clone, Copy)]
 enum Wait {
-    /// A quorum has it
-    Committed,
-    /// One more than the threshold have checked their fragment: of three nodes all
-    Verified,
-    /// All nodes have
-    Full,
+    /// See docs/specs/submit.md.
+    Level(Level),
+    Approval(std::time::Duration),
 }
 
 impl Wait {
-    fn level(self) -> Level {
-        match self {
-            Self::Committed => Level::Committed,
-            Self::Verified => Level::Verified,
-            Self::Full => Level::Full,
-        }
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        Ok(match text {
+            "committed" => Self::Level(Level::Committed),
+            "verified" => Self::Level(Level::Verified),
+            "full" => Self::Level(Level::Full),
+            time => Self::Approval(
+                crate::times::parse_duration(time)
+                    .map_err(|_| "write committed, verified, full, or a time such as 10m")?,
+            ),
+        })
     }
 }
 
 pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
+    let (mut level, mut waiting) = (Level::Committed, Waiting { wait: None });
+    for wait in &put.wait {
+        match *wait {
+            Wait::Level(asked) => level = asked,
+            Wait::Approval(_) if put.batch.is_some() => {
+                return Err(usage("a batch waits for no approval")
+                    .next("have its folder approved first: symbolon approve WHO FOLDER/ --action write"));
+            }
+            Wait::Approval(time) => waiting.wait = Some(time),
+        }
+    }
     if let Some(from) = &put.batch {
-        return batch::put(from, put.path.as_deref(), put.wait.level(), settings).await;
+        return batch::put(from, put.path.as_deref(), level, settings).await;
     }
     // Check the value first: if it stands in the path's place, this fails before an error can name the path.
     let source = Source::parse(&put.value)?;
@@ -117,7 +140,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     let options = PutOptions {
         ttl_ms: ttl_ms(put.ttl),
         cas: put.cas,
-        level: put.wait.level(),
+        level,
         ..PutOptions::default()
     };
     let options = match &put.content_type {
@@ -127,7 +150,10 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
         },
         None => options,
     };
-    let client = connect(settings).await?;
+    let client = waiting.connect(settings).await?;
+    waiting
+        .for_change(&client, (symbolon_client::Intent::Write, &path), &put.purpose)
+        .await?;
     let done = while_waiting("writing", client.put(path.as_str(), value.expose(), options)).await;
     let done = done.map_err(|error| match error.code {
         Code::Conflict => error.next(format!(
@@ -213,6 +239,8 @@ pub(crate) struct Get {
     /// Why; recorded in the audit logs
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
+    #[command(flatten)]
+    waiting: Waiting,
     /// Write NAME=value lines; a path that ends with / stands for the secrets in a folder (which you
     /// may list)
     #[arg(long, value_enum, conflicts_with_all = ["version", "out", "receipt"])]
@@ -258,8 +286,9 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
             return Err(local(format!("{} exists already", new.display())).next("give a new file's name"));
         }
     }
-    let client = connect(settings).await?;
-    let opened = while_waiting("reading", client.get(path.as_str(), get.version, &get.purpose)).await;
+    let client = get.waiting.connect(settings).await?;
+    let read = async || while_waiting("reading", client.get(path.as_str(), get.version, &get.purpose)).await;
+    let opened = get.waiting.until_approved(&client, read).await;
     let opened = opened.map_err(|error| nothing_there(error, &path))?;
     warn_of_culprits(&opened);
     if let Some(receipt) = &get.receipt {
@@ -288,7 +317,7 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
                 .next("--reveal, or a pipe, or > FILE"),
         );
     }
-    let client = connect(settings).await?;
+    let client = get.waiting.connect(settings).await?;
     let (mut secrets, mut of_folders) = (Vec::new(), BTreeSet::new());
     for path in &get.paths {
         match path.strip_suffix('/') {
@@ -310,6 +339,7 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
         }
     }
     let all: Vec<&str> = secrets.iter().map(|(_, path)| path.as_str()).collect();
+    get.waiting.for_reads(&client, &all, &get.purpose).await?;
     let read = while_waiting("reading", client.get_many(&all, &get.purpose)).await;
     let (mut lines, mut failures) = (Vec::with_capacity(secrets.len()), Vec::new());
     for ((name, path), opened) in secrets.iter().zip(read) {
@@ -397,8 +427,9 @@ async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
         .iter()
         .map(|path| secret_path(path))
         .collect::<Result<_, _>>()?;
-    let client = connect(settings).await?;
+    let client = get.waiting.connect(settings).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
+    get.waiting.for_reads(&client, &names, &get.purpose).await?;
     let read = while_waiting("reading", client.get_many(&names, &get.purpose)).await;
     let mut records = Vec::with_capacity(paths.len());
     let mut failures = Vec::new();

@@ -67,6 +67,11 @@ pub(crate) struct Destroy {
     /// Do not ask
     #[arg(long)]
     yes: bool,
+    /// Why; for approvers and the audit logs
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    purpose: String,
+    #[command(flatten)]
+    waiting: crate::waiting::Waiting,
 }
 
 pub(crate) async fn delete(delete: &Delete, settings: &Settings) -> Result<u8, Error> {
@@ -100,7 +105,11 @@ pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8
     if !destroy.yes {
         agreed(&path, &destroy.which)?;
     }
-    let client = connect(settings).await?;
+    let client = destroy.waiting.connect(settings).await?;
+    destroy
+        .waiting
+        .for_change(&client, (symbolon_client::Intent::Destroy, &path), &destroy.purpose)
+        .await?;
     let done = while_waiting("destroying", client.destroy(path.as_str(), &destroy.which.versions)).await;
     told(
         done,

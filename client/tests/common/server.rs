@@ -766,6 +766,7 @@ fn describe(kind: &Kind) -> (&'static str, u64) {
         Kind::LostFragments(_) => ("lost fragments", 0),
         Kind::Rosters(_) => ("rosters", 0),
         Kind::Login(_) => ("login", 0),
+        Kind::Rights(_) | Kind::Attempts(_) | Kind::Holders(_) => ("rights", 0),
         Kind::Issuers(issuers) => ("issuers", issuers.min_index),
         Kind::Successor(_) | Kind::SuccessorSigned(_) => ("next roster", 0),
     }

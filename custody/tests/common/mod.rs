@@ -147,6 +147,7 @@ impl Stage {
             policies: self.world.machine.policies(),
         };
         let asker = Asker {
+            secrets: 0,
             client_key: &ask.client_key,
             login: ask.login.as_ref(),
             source: ask.source,

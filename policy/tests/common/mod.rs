@@ -111,6 +111,7 @@ impl Ask<'_> {
             }),
             context: Context {
                 log_time_ms: self.log_time_ms,
+                rights: None,
                 cas: self.cas,
                 local: self.local.as_ref().map(|local| Local {
                     time_ms: local.time_ms,

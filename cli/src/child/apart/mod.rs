@@ -63,6 +63,17 @@ impl Apart {
         Ok([OURSELVES.into(), WORD.into(), text.into()])
     }
 
+    /// Whether this system can isolate a command at all.
+    pub(crate) fn is_possible() -> bool {
+        let tried = Self::default().words().map(|[program, words @ ..]| {
+            Command::new(program)
+                .args(words)
+                .args([OURSELVES, "--version"])
+                .output()
+        });
+        matches!(tried, Ok(Ok(output)) if output.status.success())
+    }
+
     fn enter(&self) -> io::Result<()> {
         let folder = std::env::current_dir()?;
         let sockets = match self.writable {

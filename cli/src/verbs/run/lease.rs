@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
-use symbolon_client::Client;
+use symbolon_client::{Client, Rights};
 use symbolon_gateway::lease::Lease;
 use symbolon_gateway::roles::RoleName;
 use tokio::sync::mpsc::UnboundedSender;
@@ -25,7 +25,7 @@ const LIBPQ: &str = "PG";
 #[derive(Debug, Clone)]
 pub(super) struct Asked {
     name: String,
-    role: RoleName,
+    pub(super) role: RoleName,
 }
 
 impl FromStr for Asked {
@@ -98,9 +98,15 @@ impl Leases {
     }
 
     /// Renews each for as long as its right holds, and then sends the path of its role to `lost`.
-    pub(super) async fn keep(&mut self, every: Duration, lost: Option<UnboundedSender<String>>) -> Infallible {
+    pub(super) async fn keep(
+        &mut self,
+        rights: Option<&Rights>,
+        every: Duration,
+        lost: Option<UnboundedSender<String>>,
+    ) -> Infallible {
+        let Some(rights) = rights else { return pending().await };
         let keep = async |(name, lease): &mut (String, Lease)| {
-            let why = lease.keep(every, |line| tell(&printable(line))).await;
+            let why = lease.keep(rights.clone(), every, |line| tell(&printable(line))).await;
             tell(&printable(&format!(
                 "symbolon ends the account in {name}: {}",
                 why.message

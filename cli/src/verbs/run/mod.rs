@@ -38,7 +38,7 @@ use crate::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
 use crate::output::say;
 use crate::progress::while_waiting;
 use crate::runs::Log;
-use crate::session::{connect, connect_for_long};
+use crate::session::connect_for_long;
 use crate::settings::Settings;
 use crate::times::parse_duration;
 use crate::verbs::secrets::list_beside;
@@ -76,6 +76,8 @@ pub(crate) struct Run {
     /// Why; recorded in the audit logs
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
+    #[command(flatten)]
+    waiting: crate::waiting::Waiting,
     /// Do not mask the command's output
     #[arg(long)]
     no_mask: bool,
@@ -85,7 +87,7 @@ pub(crate) struct Run {
     /// Make a file or folder look empty to the command (repeatable)
     #[arg(long, value_name = "PATH")]
     hide: Vec<PathBuf>,
-    /// With --proxy, start the command even where the system cannot hide symbolon's login from it
+    /// Do not hide symbolon's login from the command: where the system cannot, or for sudo
     #[arg(long, conflicts_with = "hide")]
     no_hide: bool,
     /// Run no command; try each client of this machine through a proxy, and tell which need more settings
@@ -187,8 +189,14 @@ pub(super) async fn run_with(
     let client = if proxied || run.restart.is_some() || between.is_some() || !run.given.leases.is_empty() {
         connect_for_long(settings).await?
     } else {
-        connect(settings).await?
+        run.waiting.connect(settings).await?
     };
+    // Before the first read, so that no change is lost.
+    let rights = match proxied || !run.given.leases.is_empty() {
+        true => Some(client.rights().await),
+        false => None,
+    };
+    wait_for_approvals(run, &named, &client).await?;
 
     let purpose = marked(&run.purpose, "run --proxy");
     let mut keys = Vec::new();
@@ -343,19 +351,19 @@ pub(super) async fn run_with(
         let ended = tokio::select! {
             ended = restart::follow(command, watches) => ended,
             never = restart::tell(&client, watched) => match never {},
-            never = leases.keep(run.proxied.ask_every, lost) => match never {},
+            never = leases.keep(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
         };
         leases.end().await;
         ended
     };
-    let Some(proxy) = &proxy else {
+    let Some((proxy, rights)) = proxy.as_ref().zip(rights.as_ref()) else {
         let ended = command.await?;
         log.map_or(Ok(()), |log| log.end(ended.code))?;
         return Ok(ended);
     };
     let ended = tokio::select! {
         ended = command => ended?,
-        never = renew::renew(&client, &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
+        never = renew::renew((&client, rights), &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
     };
     // Shells give 126 and 127 to commands that do not start, and more to those that a signal ends.
     if (1..126).contains(&ended.code) {
@@ -364,6 +372,28 @@ pub(super) async fn run_with(
     out_of_reach::tell_of_processes_left(proxy);
     proxy.log.end(ended.code)?;
     Ok(ended)
+}
+
+/// Asks for everything that the command needs at once, so that one approval covers it.
+async fn wait_for_approvals(run: &Run, named: &Named, client: &Client) -> Result<(), Error> {
+    if run.waiting.wait.is_none() {
+        return Ok(());
+    }
+    let values = named
+        .variables
+        .iter()
+        .chain(&run.given.env)
+        .chain(&run.given.files)
+        .map(|one| &one.path);
+    let keys = named.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
+    let mut paths: BTreeSet<String> = values.chain(keys).map(Path::to_string).collect();
+    paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
+    for folder in &run.given.env_from {
+        paths.extend(bindings::of_folder(client, folder).await?.values().map(Path::to_string));
+    }
+    run.waiting
+        .for_reads(client, &Vec::from_iter(paths.iter().map(String::as_str)), &run.purpose)
+        .await
 }
 
 /// Runs a command that needs no key, so that a cluster need not run either.
@@ -383,7 +413,22 @@ async fn without_cluster(
 /// How the command is isolated. With a proxy, it must not reach this program's login, nor may an MCP server: it could open
 /// its own tools.
 fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Apart>, Error> {
-    let own = settings.private.iter().filter(|_| is_hidden && !run.no_hide);
+    // Any command could try to guess an approver's passphrase.
+    let own = settings
+        .private
+        .iter()
+        .filter(|path| !run.no_hide && (is_hidden || crate::passphrase::guards(path)));
+    let mut own = own.peekable();
+    if let Some(file) = own
+        .peek()
+        .filter(|_| !is_hidden && run.hide.is_empty() && !Apart::is_possible())
+    {
+        say(&format!(
+            "warning: this system cannot hide {} from the command; only its passphrase guards it",
+            file.display()
+        ));
+        return Ok(None);
+    }
     let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| crate::failure::file(path, &error));
     let hidden = own.chain(&run.hide).map(absolute).collect::<Result<Vec<_>, _>>()?;
     if let Some(missing) = run.hide.iter().find(|path| !path.exists()) {

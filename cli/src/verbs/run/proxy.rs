@@ -35,7 +35,7 @@ use crate::verbs::run::guard::Guard;
 #[derive(Debug, Clone)]
 pub(super) struct Asked {
     wanted: Wanted,
-    path: Path,
+    pub(super) path: Path,
 }
 
 impl FromStr for Asked {

@@ -4,20 +4,20 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
-use symbolon_client::Client;
+use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
 use symbolon_proxy::bound::Closed;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::child::tell;
 use crate::times::{now_ms, show_ms};
 use crate::verbs::run::proxy::Key;
 
-/// Reads each key at intervals. A new value replaces the old one. A refusal, or an outage of all nodes, closes the API and
+/// Reads each key at intervals, and when the rights change. A new value replaces the old one. A refusal, or an outage of all nodes, closes the API and
 /// all its connections; the next answer with the key opens it again.
 pub(super) async fn renew(
-    client: &Client,
+    (client, rights): (&Client, &Rights),
     keys: &[Key],
     purpose: &str,
     every: Duration,
@@ -25,14 +25,20 @@ pub(super) async fn renew(
 ) -> Infallible {
     let each = keys
         .iter()
-        .map(|key| Box::pin(keep(client, key, purpose, every, offline)));
+        .map(|key| Box::pin(keep((client, rights.clone()), key, purpose, every, offline)));
     select_all(each).await.0
 }
 
-async fn keep(client: &Client, key: &Key, purpose: &str, every: Duration, offline: Duration) -> Infallible {
+async fn keep(
+    (client, mut rights): (&Client, Rights),
+    key: &Key,
+    purpose: &str,
+    every: Duration,
+    offline: Duration,
+) -> Infallible {
     let mut confirmed = Moment::now();
     loop {
-        sleep(every).await;
+        rights.changed(every).await;
         // A node that hangs must not keep the API open for longer.
         let left = offline.saturating_sub(confirmed.since.elapsed()).max(every);
         let answer = timeout(left, client.get(key.path.as_str(), None, purpose)).await;

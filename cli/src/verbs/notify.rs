@@ -1,0 +1,343 @@
+//! `notify`: tells a chat or a program of missing approvals, flagged decisions and signed changes. Each event arrives at least once:
+//! one file holds the place in the logs together with the events that no receiver has taken yet.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use symbolon_client::Client;
+use symbolon_crypto::enc::sha256;
+use symbolon_desk::events::{Event, Kind, Told};
+use symbolon_desk::follow::{Cursor, Follower};
+use symbolon_desk::webhook::{Format, Webhook};
+use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::{sleep, timeout};
+
+use crate::failure::{Error, file, local, usage};
+use crate::output::{printable, say};
+use crate::session::connect_for_long;
+use crate::settings::{Readers, Settings, replace_file};
+use crate::systemd::{Systemd, absolute, login};
+use crate::times::{now_ms, show_ms};
+use crate::{agree, passphrase, upgrade};
+
+/// Nodes wake it for news. It also looks by itself, for nodes of earlier builds.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// How long a slow node may hold up a message. A buffered audit log has written its entries by then, too.
+const PATIENCE: Duration = Duration::from_millis(150);
+/// The pause after a failure doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PROGRAM_WITHIN: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "Example:\n  symbolon put ops/slack/webhook                  # asks for the webhook's address\n  \
+                  symbolon notify --to ops/slack/webhook          # runs until it is ended\n  \
+                  symbolon notify --run ./page-somebody           # gets each event as JSON\n\n\
+                  It needs the right readAudit. After a pause it sends all that it has missed."
+)]
+pub(crate) struct Notify {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    receiver: Receiver,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Send a first message, and run notify as a service
+    #[command(after_help = "Example:\n  sudo symbolon notify install --to ops/slack/webhook")]
+    Install {
+        #[command(flatten)]
+        receiver: Receiver,
+        /// Make it a service of this user, also as root
+        #[arg(long)]
+        user: bool,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+#[command(group(ArgGroup::new("receiver").required(true).args(["to", "run"])))]
+struct Receiver {
+    /// Secret with the address of a webhook
+    #[arg(long, value_name = "PATH")]
+    to: Option<String>,
+    /// What the webhook takes; its host tells if left out
+    #[arg(long, conflicts_with = "run", value_parser = ["slack", "teams", "json"])]
+    format: Option<String>,
+    /// Secret with a key that signs each request (HMAC-SHA256)
+    #[arg(long, conflicts_with = "run", value_name = "PATH")]
+    sign_with: Option<String>,
+    /// Program that gets each event on its standard input, and ends with 0 once it has taken it
+    #[arg(long, value_name = "PROGRAM")]
+    run: Option<PathBuf>,
+    /// Write the time of the last success there, for Prometheus's node exporter
+    #[arg(long, value_name = "FILE")]
+    metrics: Option<PathBuf>,
+}
+
+/// What is kept between two runs.
+#[derive(Default, Serialize, Deserialize)]
+struct Kept {
+    /// Log time of the first start; earlier entries are no news.
+    since_ms: u64,
+    cursor: Cursor,
+    told: Told,
+    unsent: VecDeque<Event>,
+}
+
+impl Kept {
+    fn save(&self, path: &Path) -> Result<(), Error> {
+        replace_file(path, json!(self).to_string().as_bytes(), Readers::Owner)
+    }
+}
+
+pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, Error> {
+    let mut receiver = notify
+        .verb
+        .as_ref()
+        .map_or(&notify.receiver, |Verb::Install { receiver, .. }| receiver)
+        .clone();
+    if receiver.to.as_ref().is_some_and(|to| to.contains("://")) {
+        return Err(
+            usage("--to names a secret: anybody who has the address can write into your chat")
+                .next("symbolon put ops/webhook, then --to ops/webhook"),
+        );
+    }
+    if let Some(program) = &mut receiver.run {
+        program
+            .metadata()
+            .map_err(|error| file(program, &error).next("--run takes the path of a program, without arguments"))?;
+        *program = absolute(program)?.into();
+    }
+    let client = connect_for_long(settings).await?;
+    receiver.webhook(&client).await?;
+    let mut first = Follower::new(client.clone(), Cursor::new(), 1);
+    first.turn(&client.roster().indices(), settings.timeout).await?;
+    let which = json!([
+        client.roster().cluster.to_string(),
+        receiver.to,
+        receiver.run.as_ref().map(|run| run.to_string_lossy())
+    ]);
+    let name = format!("notify-{:.8}", hex::encode(sha256(which.to_string().as_bytes())));
+    let path = settings.user_file.with_file_name(format!("{name}.json"));
+    if let Some(Verb::Install { user, yes, .. }) = notify.verb {
+        return install(&client, &receiver, (&name, &path), (user, yes), settings).await;
+    }
+    let mut kept = match std::fs::read(&path) {
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
+            local(format!("{} is damaged", path.display()))
+                .next("remove it; symbolon audit search shows what was missed")
+        })?,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Kept {
+            since_ms: client.ask_the_time().await,
+            cursor: first.cursor,
+            ..Kept::default()
+        },
+        Err(error) => return Err(file(&path, &error)),
+    };
+    kept.save(&path)?;
+    if let Some(late) = upgrade::lagging(&client).await {
+        say(&format!("warning: only changes are told, once a minute: {late}"));
+    }
+    let mut news = client.news().await;
+    say(&format!("following the audit logs; {} keeps the place", path.display()));
+    let (mut follower, mut pause) = (
+        Follower::new(client.clone(), kept.cursor.clone(), AUDIT_PAGE_MAX),
+        Duration::ZERO,
+    );
+    loop {
+        match catch_up(&client, &receiver, &mut follower, (&mut kept, &path)).await {
+            Ok(()) => {
+                pause = Duration::ZERO;
+                news.changed(LOOK_EVERY).await;
+                sleep(PATIENCE).await;
+            }
+            Err(error) => {
+                pause = (2 * pause).clamp(Duration::from_secs(1), PAUSE_MAX);
+                say(&format!(
+                    "warning: {}; again in {} s",
+                    printable(&error.in_one_line()),
+                    pause.as_secs()
+                ));
+                sleep(pause).await;
+            }
+        }
+    }
+}
+
+/// Sends all that the logs have. It reads on only when the receiver has taken the events so far.
+async fn catch_up(
+    client: &Client,
+    receiver: &Receiver,
+    follower: &mut Follower,
+    (kept, path): (&mut Kept, &Path),
+) -> Result<(), Error> {
+    let mut more = true;
+    while more || !kept.unsent.is_empty() {
+        if let Some(event) = kept.unsent.front() {
+            receiver.send(client, event).await?;
+            say(&format!("sent: {}", event.text));
+            kept.unsent.pop_front();
+        } else {
+            let turn = follower.turn(&client.roster().indices(), PATIENCE).await?;
+            for (node, error) in &turn.failed {
+                say(&format!("warning: node {node}: {}", printable(&error.message)));
+            }
+            let leaves = turn.entries.iter().map(|entry| &entry.leaf);
+            kept.unsent.extend(
+                kept.told
+                    .news(leaves.filter(|leaf| leaf.log_time_ms >= kept.since_ms.saturating_sub(2_000))),
+            );
+            kept.cursor.clone_from(&follower.cursor);
+            more = turn.more;
+        }
+        kept.save(path)?;
+    }
+    let name = "symbolon_notify_last_success_timestamp_seconds";
+    let text = format!(
+        "# HELP {name} When all events were last delivered.\n# TYPE {name} gauge\n{name} {}\n",
+        now_ms()? / 1000
+    );
+    receiver
+        .metrics
+        .iter()
+        .try_for_each(|metrics| replace_file(metrics, text.as_bytes(), Readers::All))
+}
+
+impl Receiver {
+    /// Read for each message, so that a new address counts at once.
+    async fn webhook(&self, client: &Client) -> Result<Option<Webhook>, Error> {
+        let Some(path) = &self.to else { return Ok(None) };
+        let key = match &self.sign_with {
+            Some(path) => Some(client.get(path, None, "notify").await?.value),
+            None => None,
+        };
+        let format = self.format.as_deref().map(|format| match format {
+            "slack" => Format::Slack,
+            "teams" => Format::Teams,
+            _ => Format::Json,
+        });
+        let webhook = Webhook::new(&client.get(path, None, "notify").await?.value, format, key);
+        webhook.map(Some).ok_or_else(|| {
+            usage(format!("{path} holds no address of a webhook"))
+                .next(format!("symbolon put {path}   (https://HOST/…, without a user)"))
+        })
+    }
+
+    async fn send(&self, client: &Client, event: &Event) -> Result<(), Error> {
+        if let Some(webhook) = self.webhook(client).await? {
+            webhook.send(event).await?;
+        }
+        let Some(program) = &self.run else { return Ok(()) };
+        let running = async {
+            let mut child = tokio::process::Command::new(program)
+                .stdin(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()?;
+            if let Some(mut input) = child.stdin.take() {
+                // It need not read the event; its exit code counts.
+                let _ = input.write_all(format!("{}\n", json!(event)).as_bytes()).await;
+            }
+            child.wait().await
+        };
+        match timeout(PROGRAM_WITHIN, running).await {
+            Ok(Ok(status)) if status.success() => Ok(()),
+            Ok(Ok(status)) => Err(local(format!("{} has ended with {status}", program.display()))),
+            Ok(Err(error)) => Err(file(program, &error)),
+            Err(_) => Err(local(format!("{} has not ended within a minute", program.display()))),
+        }
+    }
+}
+
+async fn install(
+    client: &Client,
+    receiver: &Receiver,
+    (name, kept): (&str, &Path),
+    (user, yes): (bool, bool),
+    settings: &Settings,
+) -> Result<u8, Error> {
+    let (systemd, unit) = (Systemd::new(user)?, format!("symbolon-{name}.service"));
+    if !systemd.runs() {
+        return Err(local("systemd does not run here").next("run the same command without install"));
+    }
+    if settings.identity.as_deref().is_some_and(passphrase::guards) {
+        return Err(
+            usage("a service cannot type a passphrase").next("give it an identity of its own: docs/approvals.md")
+        );
+    }
+    if !yes {
+        agree::to(&format!(
+            "Send a first message, write {}, and start it?",
+            systemd.path(&unit).display()
+        ))?;
+    }
+    let hello = Event {
+        id: hex::encode(rand::random::<[u8; 8]>()),
+        kind: Kind::Change,
+        time: show_ms(now_ms()?),
+        principal: client.identity().name().to_owned(),
+        action: "notify".to_owned(),
+        resources: Vec::new(),
+        purpose: String::new(),
+        text: "Symbolon will tell here of missing approvals, alerts and operators' changes".to_owned(),
+    };
+    receiver.send(client, &hello).await?;
+    // The service keeps its place beside this file.
+    if !settings.user_file.exists() {
+        replace_file(&settings.user_file, b"", Readers::Owner)?;
+    }
+    let mut words = vec!["notify".to_owned()];
+    words.extend(login(settings)?);
+    for (option, text) in [
+        ("--to", &receiver.to),
+        ("--format", &receiver.format),
+        ("--sign-with", &receiver.sign_with),
+    ] {
+        words.extend(text.iter().flat_map(|text| [option.to_owned(), text.clone()]));
+    }
+    for (option, path) in [
+        ("--run", receiver.run.as_ref()),
+        ("--metrics", receiver.metrics.as_ref()),
+        ("--config", Some(&settings.user_file)),
+    ] {
+        words.extend(
+            path.map(|path| absolute(path))
+                .transpose()?
+                .into_iter()
+                .flat_map(|path| [option.to_owned(), path]),
+        );
+    }
+    let written = || kept.metadata().and_then(|about| about.modified()).ok();
+    let before = written();
+    let begins = async {
+        while written() == before {
+            sleep(PATIENCE).await;
+        }
+    };
+    let works = async {
+        timeout(settings.timeout, begins)
+            .await
+            .map_err(|_| local("the service does not begin to follow the logs"))
+    };
+    systemd
+        .start(
+            &unit,
+            "Tell people of missing approvals, alerts and changes",
+            &words,
+            works,
+        )
+        .await?;
+    say(&format!("{unit} runs, and the receiver has taken a first message"));
+    Ok(crate::DONE)
+}

@@ -1,0 +1,179 @@
+//! `policy try`: decides one request by policy files, as a node would, without a cluster.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use symbolon_policy::{Action, Approving, Context, Local, Principal, PrincipalKind, Request, Resource, Rights};
+use symbolon_wire::codes::Exit;
+use symbolon_wire::rights::MISSING_MAX;
+
+use super::access::{TENANT, action};
+use super::policy::{compile, sources};
+use crate::failure::Error;
+use crate::output::{Record, printable, write_all};
+use crate::session::secret_path;
+use crate::settings::Settings;
+use crate::times::now_ms;
+
+const DAY_MS: u64 = 86_400_000;
+
+#[derive(Debug, Args)]
+pub(crate) struct Try {
+    /// File, or folder with .cedar files
+    policies: PathBuf,
+    /// Secret, or folder with a / at its end
+    path: String,
+    /// Action, as policies name it
+    #[arg(long, default_value = "read", value_parser = action())]
+    action: Action,
+    /// Who asks
+    #[arg(long = "as", default_value = "spiffe://example/agent/any", value_name = "SPIFFE-ID")]
+    name: String,
+    /// Its id, for policies that name one, as those of `allow` do
+    #[arg(long, value_parser = |text: &str| <[u8; 16] as hex::FromHex>::from_hex(text))]
+    id: Option<[u8; 16]>,
+    /// What it is
+    #[arg(long, default_value = "agent", value_parser = ["agent", "workload", "gateway", "person", "operator"])]
+    kind: String,
+    /// Its groups
+    #[arg(long = "group", value_delimiter = ',', value_name = "GROUP")]
+    groups: Vec<String>,
+    /// Its owner
+    #[arg(long)]
+    owner: Option<String>,
+    /// When, in UTC: 03:00 of today, or 2027-01-15T03:00; now if left out
+    #[arg(long, value_parser = moment, value_name = "TIME")]
+    at: Option<u64>,
+    /// From where
+    #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
+    from: IpAddr,
+    /// What it states as its purpose
+    #[arg(long, value_name = "TEXT")]
+    purpose: Option<String>,
+    /// A group of the job whose token it shows (repeatable)
+    #[arg(long, value_name = "PLATFORM:CLAIM=VALUE")]
+    platform: Vec<String>,
+    /// How many people have approved
+    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
+    approvals: u16,
+    /// How many secrets it has asked for in this hour
+    #[arg(long, default_value_t = 1, value_name = "NUMBER")]
+    secrets: u32,
+    /// With --action approve: whose read it approves, for 30 minutes
+    #[arg(long, value_name = "SPIFFE-ID")]
+    holder: Option<String>,
+}
+
+fn moment(text: &str) -> Result<u64, String> {
+    let today_ms = now_ms().map_err(|error| error.message.clone())? / DAY_MS * DAY_MS;
+    let forms = [
+        (text.to_owned(), 0),
+        (format!("{}:00", text.trim_end_matches('Z')), 0),
+        (format!("1970-01-01T{text:0>5}:00"), today_ms),
+    ];
+    let read = |(text, day_ms): &(String, u64)| {
+        let since = humantime::parse_rfc3339_weak(text)
+            .ok()?
+            .duration_since(std::time::UNIX_EPOCH)
+            .ok()?;
+        Some(day_ms + crate::times::ms(since))
+    };
+    forms
+        .iter()
+        .find_map(read)
+        .ok_or_else(|| "write 03:00 or 2027-01-15T03:00, in UTC".to_owned())
+}
+
+pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
+    let set = compile(&sources(std::slice::from_ref(&asked.policies))?)?;
+    let (path, time_ms) = (
+        secret_path(asked.path.trim_end_matches('/'))?,
+        asked.at.map_or_else(now_ms, Ok)?,
+    );
+    let (tenant, path, mut groups) = (TENANT, path.as_str(), asked.groups.clone());
+    let kind = match asked.kind.as_str() {
+        "workload" => PrincipalKind::Workload,
+        "gateway" => PrincipalKind::Gateway,
+        "person" => PrincipalKind::Person,
+        "operator" => PrincipalKind::Operator,
+        _ => PrincipalKind::Agent,
+    };
+    groups.extend((kind == PrincipalKind::Operator).then(|| "operators".to_owned()));
+    let [owner, purpose, holder] =
+        [&asked.owner, &asked.purpose, &asked.holder].map(|text| text.as_deref().unwrap_or_default());
+    let decide = |more: u32| {
+        set.decide(&Request {
+            principal: Principal {
+                kind,
+                id: &asked.id.unwrap_or_default(),
+                name: &asked.name,
+                groups: &groups,
+                owner,
+                purpose: "",
+                claims: &[],
+            },
+            action: asked.action,
+            resource: match asked.action {
+                Action::ReadPolicy | Action::ReadAudit | Action::ReadStatus => Resource::Cluster,
+                _ if asked.path.ends_with('/') => Resource::Folder { tenant, path },
+                _ => Resource::Secret { tenant, path },
+            },
+            context: Context {
+                log_time_ms: time_ms,
+                cas: Some(false),
+                local: Some(Local {
+                    time_ms,
+                    source: asked.from,
+                    region: None,
+                    tls_group: symbolon_wire::tls::GROUP,
+                    client_key: &[0; 32],
+                }),
+                rights: Some(Rights {
+                    approvals: u32::from(asked.approvals) + more,
+                    approving: (asked.action == Action::Approve).then_some(Approving {
+                        action: "read",
+                        holder,
+                        minutes: 30,
+                    }),
+                    purpose,
+                    platform: &asked.platform,
+                    secrets: asked.secrets,
+                }),
+            },
+        })
+    };
+    let decision = decide(0);
+    let (verdict, exit) = match (0..=MISSING_MAX).find(|more| decide(*more).allowed()) {
+        Some(0) => ("allowed".to_owned(), Exit::Ok),
+        Some(more) => (
+            format!("refused, until {more} more approve{}", if more == 1 { "s" } else { "" }),
+            Exit::ApprovalPending,
+        ),
+        None => ("refused".to_owned(), Exit::Denied),
+    };
+    let alerts = Vec::from_iter(decision.alerts().iter().map(ToString::to_string));
+    if settings.output.for_people() {
+        let flagged = String::from_iter(alerts.iter().map(|text| format!(", flagged {text:?}")));
+        let risk = String::from_iter(decision.risk().map(|risk| format!("; risk {risk} of 100")));
+        let risks = decision
+            .risks()
+            .iter()
+            .map(|(points, rule)| format!("+{points:<3} {:<10} {}:{}", rule.id, rule.file, rule.line));
+        let why = decision
+            .explain()
+            .into_iter()
+            .filter(|line| Some(line) != decision.risk_in_words().as_ref());
+        let lines = String::from_iter(risks.chain(why).map(|line| format!("  {}\n", printable(&line))));
+        write_all(&format!("{verdict}{flagged}{risk}\n{lines}"))?;
+    } else {
+        let record = Record::new()
+            .with("allowed", decision.allowed())
+            .with("decision", verdict)
+            .with("risk", decision.risk());
+        settings
+            .output
+            .one(&record.with("alerts", alerts).with("because", decision.explain()))?;
+    }
+    Ok(exit as u8)
+}

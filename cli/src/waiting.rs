@@ -1,0 +1,111 @@
+//! `--wait`: a command that lacks an approval goes on once it has one.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use symbolon_client::{Client, Intent};
+use symbolon_wire::Code;
+use symbolon_wire::codes::Exit;
+use symbolon_wire::path::Path;
+
+use crate::failure::Error;
+use crate::output::{printable, say};
+use crate::session::{connect, connect_for_long};
+use crate::settings::Settings;
+use crate::times::{brief, ms, now_ms, parse_duration};
+
+/// Nodes forget attempts when they restart, and after an hour.
+const AGAIN: Duration = Duration::from_secs(60);
+/// Between two tries while the nodes do not answer.
+const AWAY: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct Waiting {
+    /// If an approval is missing, wait for it this long, such as 10m
+    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
+    pub(crate) wait: Option<Duration>,
+}
+
+impl Waiting {
+    /// The wait does not count against `--timeout`.
+    pub(crate) async fn connect(self, settings: &Settings) -> Result<Client, Error> {
+        match self.wait {
+            Some(_) => connect_for_long(settings).await,
+            None => connect(settings).await,
+        }
+    }
+
+    /// Tries again whenever the caller's rights change, while an approval is missing.
+    pub(crate) async fn until_approved<T>(
+        self,
+        client: &Client,
+        attempt: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Some(wait) = self.wait.map(|wait| wait.min(WAIT_MAX)) else {
+            return attempt().await;
+        };
+        let (begun, now_ms, mut told) = (Instant::now(), now_ms()?, String::new());
+        let mut rights = client.rights().await;
+        loop {
+            let (error, pause) = match attempt().await {
+                Err(error) if error.code == Code::ApprovalMissing => {
+                    (error, AGAIN.mul_f64(rand::random_range(0.7..1.0)))
+                }
+                Err(error) if !told.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {
+                    (error, AWAY)
+                }
+                done => return done,
+            };
+            let Some(left) = wait.checked_sub(begun.elapsed()) else {
+                return Err(error
+                    .because("the time to wait is over")
+                    .next("ask an approver to look at symbolon approve, and run this again"));
+            };
+            if error.message != told {
+                say(&format!(
+                    "{}; waiting until {} UTC",
+                    printable(&error.message),
+                    brief(now_ms + ms(wait), now_ms)
+                ));
+                told.clone_from(&error.message);
+            }
+            rights.changed(pause.min(left)).await;
+        }
+    }
+
+    /// Asks for all these secrets at once, so that one approval can cover them. Other failures are left to the command.
+    pub(crate) async fn for_reads(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
+        let attempt = async || {
+            let failures = client
+                .get_many(paths, purpose)
+                .await
+                .into_iter()
+                .filter_map(Result::err);
+            let first = failures
+                .filter(|error| error.code != Code::NotFound)
+                .min_by_key(|error| error.code != Code::ApprovalMissing);
+            first.filter(|error| error.code != Code::Denied).map_or(Ok(()), Err)
+        };
+        match self.wait {
+            Some(_) => self.until_approved(client, attempt).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Asks before a change, which itself carries no purpose.
+    pub(crate) async fn for_change(
+        self,
+        client: &Client,
+        (change, path): (Intent, &Path),
+        purpose: &str,
+    ) -> Result<(), Error> {
+        match self.wait.is_some() || !purpose.is_empty() {
+            true => {
+                self.until_approved(client, async || client.may(change, path.as_str(), purpose).await)
+                    .await
+            }
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Approvals, suspensions, messages and risk, with real nodes, by the commands of docs/approvals.md.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::leases::{SYSTEMCTL, Started, script};
+use crate::live::{eventually, free_port};
+use crate::on_a_cluster::World;
+
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals");
+const BOT: &str = "symbolon --identity bot.identity";
+const APPROVE: &str = "./typing symbolon --identity lead.identity approve";
+
+/// A block of the page.
+fn block(language: &str, number: usize) -> &'static str {
+    let from = include_str!("../../docs/approvals.md")
+        .split(&format!("```{language}\n"))
+        .nth(number + 1)
+        .unwrap();
+    from.split("```").next().unwrap()
+}
+
+/// With `report-bot`, which may read `prod/db` if `lead` approves.
+async fn set_up() -> World {
+    let world = World::with_a_bot().await;
+    script(
+        &world.path("typing"),
+        &format!("exec {TOOLS}/type 'typed on a terminal' \"$@\""),
+    );
+    for line in block("sh", 0).lines() {
+        world.ends(0, &format!("./typing {line}"));
+    }
+    world
+}
+
+/// A command of `report-bot` that waits for an approval.
+async fn waiting(world: &World, words: &str) -> Started {
+    let started = world.start(&format!("--identity bot.identity {words}"), "waits");
+    world.until_logged("waits", "approves it; waiting until").await;
+    started
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_waits_until_a_person_approves_or_refuses() {
+    let mut world = set_up().await;
+    let (get, asks) = (
+        format!("{BOT} get prod/db/password"),
+        block("sh", 1).strip_prefix(BOT).unwrap(),
+    );
+    world.says(5, &format!("{get} --wait 1s"), "the time to wait is over");
+    let mut agent = waiting(&world, asks).await;
+    world.cluster.kill(1).unwrap();
+    world.says(2, "symbolon approve report-bot prod/db/", "has no passphrase");
+    world.says(
+        1,
+        &format!("{TOOLS}/type guessed symbolon --identity lead.identity approve report-bot"),
+        "passphrase is wrong",
+    );
+    world.says(4, &format!("{APPROVE} report-bot prod/"), "may not let");
+    for line in block("sh", 2).lines() {
+        world.says(0, &format!("./typing {line}"), "INC-7 slow orders");
+    }
+    assert_eq!(agent.line(), "typed on a terminal");
+    world.says(0, APPROVE, "nobody waits");
+    world.says(0, &format!("{APPROVE} --given"), "read prod/db/password");
+    world.says(0, "symbolon audit tail --wide", "approved by spiffe://acme/person/lead");
+    world.ends(
+        4,
+        "./typing symbolon --identity lead.identity get prod/db/password --reveal",
+    );
+
+    world.ends(0, "symbolon agent suspend report-bot prod/db --for 1h");
+    world.says(4, &get, "suspended");
+    world.says(0, "symbolon agent list", "prod/db until");
+    world.ends(
+        0,
+        &format!("symbolon agent resume report-bot; {get}; {BOT} approve report-bot --withdraw"),
+    );
+
+    let mut agent = waiting(&world, asks).await;
+    world.ends(0, &format!("{APPROVE} report-bot --refuse 'use the replica'"));
+    assert_eq!(agent.0.wait().unwrap().code(), Some(4));
+    world.until_logged("waits", "has refused: use the replica").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_approval_covers_a_run_and_changes_wait_too() {
+    let world = set_up().await;
+    world.ends(0, "printf shop | symbolon put prod/db/user -");
+    let mut run = waiting(
+        &world,
+        "run --env A=prod/db/password --env B=prod/db/user --wait 10m --no-mask -- printenv B",
+    )
+    .await;
+    world.ends(0, &format!("{APPROVE} report-bot"));
+    assert_eq!(run.line(), "shop");
+
+    let changes = r#"permit(principal is Agent, action in [Action::"write", Action::"destroy"], resource) when { context.approvals >= 1 };"#;
+    fs::write(
+        world.path("policies/more.cedar"),
+        format!("{}{changes}", block("cedar", 0)),
+    )
+    .unwrap();
+    world.ends(0, "symbolon policy apply policies");
+    world.ends(5, "symbolon destroy prod/db/user --all --yes");
+    world.ends(5, &format!("{BOT} put prod/db/user @admin"));
+    for change in ["put prod/db/user @admin", "destroy prod/db/user --all --yes"] {
+        let mut agent = waiting(&world, &format!("{change} --wait 10m --purpose tidying")).await;
+        world.ends(4, &format!("{APPROVE} report-bot --for 2h"));
+        world.says(0, &format!("{APPROVE} report-bot --for 1h"), "tidying");
+        assert!(agent.0.wait().unwrap().success());
+    }
+    world.ends(7, "symbolon get prod/db/user");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_event_is_lost_while_notify_is_stopped_or_refused() {
+    let (world, port) = (set_up().await, free_port());
+    let _chat = Started(
+        world
+            .line(&format!("exec {TOOLS}/receive {port} >chat"))
+            .spawn()
+            .unwrap(),
+    );
+    world.until_logged("chat", "listening").await;
+    fs::write(world.path("policies/more.cedar"), block("cedar", 0)).unwrap();
+    world.ends(
+        0,
+        &format!("echo http://127.0.0.1:{port}/T0P | symbolon put ops/webhook -; printf k3y | symbolon put ops/key -"),
+    );
+    let to = "--to ops/webhook --sign-with ops/key --metrics notify.prom";
+    let notify = world.start(&format!("notify {to}"), "notify.log");
+    world.until_logged("notify.prom", "last_success").await;
+
+    world.ends(5, &format!("touch busy; {BOT} get prod/db/password --purpose first"));
+    world.until_logged("notify.log", "answers 429").await;
+    world.ends(
+        0,
+        "symbolon policy apply policies; symbolon agent change billing-bot --join on-call",
+    );
+    drop(notify);
+    world.ends(0, &format!("{APPROVE} report-bot; {BOT} get prod/db/password"));
+    world.ends(0, "symbolon --identity bot get prod/db/password --purpose INC-9; symbolon agent suspend billing-bot prod --for 1h");
+
+    script(&world.path("bin/systemctl"), SYSTEMCTL);
+    let install = format!("PATH=$PWD/bin:$PATH symbolon notify install --user --yes {to} --timeout 60s");
+    world.says(1, &install, "answers 429");
+    world.ends(0, &format!("rm busy; {install}"));
+    world.until_logged("chat", "from prod, until").await;
+    let read = |name| fs::read_to_string(world.path(name)).unwrap();
+    for once in [
+        "report-bot asks to read",
+        "lead approves for",
+        "Alert: on-call access",
+        "from prod, until",
+    ] {
+        eventually(once, async || {
+            read("chat").lines().filter(|line| line.contains(once)).count() == 1
+        })
+        .await;
+    }
+    let (all, last) = (read("chat") + &read("notify.log"), world.ends(0, "tail -1 chat"));
+    assert!(!all.contains("typed on") && !all.contains("T0P"), "{all}");
+    let (body, signature) = last.split_once("\tsha256=").unwrap();
+    fs::write(world.path("body"), body).unwrap();
+    world.says(0, "openssl dgst -sha256 -hmac k3y body", signature);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn night_and_new_data_make_a_risk_that_needs_a_second_factor() {
+    let world = World::with_a_bot().await;
+    fs::write(world.path("risk.cedar"), block("cedar", 1)).unwrap();
+    let (line, shown) = block("console", 0).trim_start_matches("$ ").split_once('\n').unwrap();
+    for expected in [shown, "+15  night", "+20  new-data"] {
+        world.says(0, line, expected);
+    }
+    let alone = line.split(" --platform").next().unwrap();
+    world.says(4, alone, "risk 35 of 100");
+    world.says(0, &alone.replace("03:00", "11:00"), "allowed; risk 20 of 100");
+    world.says(4, &line.replace("10.0.0.7", "192.0.2.1"), "risk 75 of 100");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beside_a_released_node_new_commands_name_it_and_all_nodes_agree() {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
+    if !released.exists() {
+        return println!("skipped: {} is not there", released.display());
+    }
+    let mut world = World::stored(&released.join("data-b093be5.tar.zst"));
+    let unpack = format!(
+        "mkdir old; tar -C old -xf {}/bin-b093be5.tar.zst; find $PWD/old -name symbolon-node",
+        released.display()
+    );
+    let old = world.ends(0, &unpack);
+    world.cluster.start_build(3, Path::new(old.trim())).unwrap();
+    for node in [1, 2] {
+        world.cluster.start(node).unwrap();
+    }
+    world.cluster.wait_ready(Duration::from_secs(120)).await.unwrap();
+    let about = "--owner x --purpose x --expires 1d";
+    world.ends(
+        0,
+        "for name in worker lead; do symbolon identity new spiffe://acme/$name --out $name; done",
+    );
+    world.ends(0, &format!("symbolon agent register worker.pub {about}"));
+    let lines = [
+        &format!("symbolon agent register lead.pub --kind person {about}"),
+        "symbolon agent suspend worker prod --for 1h",
+        "symbolon allow worker --read prod --if-approved-by operators --expires 1d",
+        "symbolon approve worker prod/ --refuse no",
+    ];
+    for line in lines {
+        world.says(0, &format!("! {line}"), "node 3 runs an earlier build");
+    }
+    // The old node's fragment counts only if it has the same history.
+    world.cluster.stop(1).await.unwrap();
+    world.says(
+        0,
+        "printf same | symbolon put prod/after - --timeout 60s; symbolon get prod/after",
+        "same",
+    );
+    world.cluster.start(1).unwrap();
+    world.cluster.wait_ready(Duration::from_secs(120)).await.unwrap();
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.start(3).unwrap();
+    for line in lines {
+        eventually(line, async || world.line(line).output().unwrap().status.success()).await;
+    }
+}
