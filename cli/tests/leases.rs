@@ -398,6 +398,12 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
             .contains("gw-1 cannot make or drop accounts of leases on other")
     })
     .await;
+    world.says(
+        1,
+        "symbolon lease revoke other/orders",
+        "no lease of other can be ended now",
+    );
+    world.says(7, "symbolon lease revoke main/ordres", "there is no role main/ordres");
     let (mut run, mut session, _) = world.holder(&server, "main/orders").await;
     let (_, mut of_a_dead_program, _) = world.holder(&server, "main/orders").await;
 

@@ -262,7 +262,13 @@ impl Gateway {
                     RETRY_EVERY
                 }
             };
-            tokio::select! { () = new.notified() => {}, () = sleep(pause) => {} }
+            // A run reads all records. When a script adds hundreds, one run takes up many of them.
+            let rest = Duration::from_millis(500 * lock(known).len() as u64);
+            let news = async {
+                sleep(rest).await;
+                new.notified().await;
+            };
+            tokio::select! { () = news => {}, () = sleep(pause) => {} }
         }
     }
 }

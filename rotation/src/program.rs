@@ -60,7 +60,7 @@ impl Programs {
         let found = self.folders.iter().map(|folder| folder.join(name));
         let found = found.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
         let Some((file, path)) = found.into_iter().find(|(file, _)| is_name && file.is_file()) else {
-            let told = format!("this machine has no program {name} for rotations");
+            let told = format!("the machine that changes it has no program {name} for rotations");
             return Err(Trouble::new(told, format!("put it here: {}", places())));
         };
         let shown = path.display();

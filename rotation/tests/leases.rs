@@ -343,7 +343,7 @@ async fn on_postgres_tables_survive_their_lease_and_belong_to_the_role() {
         name.clone_into(&mut server.address.name);
         server.run(&lease.user(), lease.password.expose(), work).await;
     }
-    lease.sweep(&mut lender).await.unwrap();
+    lender.end(&lease.id, None).await.unwrap();
     for name in ["shop", "other"] {
         name.clone_into(&mut server.address.name);
         server
@@ -354,6 +354,7 @@ async fn on_postgres_tables_survive_their_lease_and_belong_to_the_role() {
             )
             .await;
     }
+    lease.sweep(&mut lender).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

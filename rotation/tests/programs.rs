@@ -133,10 +133,7 @@ async fn only_programs_of_this_machine_that_nobody_else_can_change_are_called() 
     }
     for name in ["", "..", "../mail", "/bin/true", "other"] {
         let trouble = world.programs.find(name).unwrap_err();
-        assert!(
-            trouble.message.starts_with("this machine has no program"),
-            "{trouble:?}"
-        );
+        assert!(trouble.message.contains("has no program"), "{trouble:?}");
     }
 }
 

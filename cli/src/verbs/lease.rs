@@ -197,13 +197,19 @@ async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>,
     Ok(all)
 }
 
+fn no_role(role: &RoleName) -> Error {
+    Error::new(Code::NotFound, format!("there is no role {role}")).next("symbolon lease roles")
+}
+
 async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
     if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
-        return Err(Error::new(Code::NotFound, format!("there is no role {role}")).next("symbolon lease roles"));
+        return Err(no_role(role));
     }
     cluster.client.destroy(&role.path(), &[]).await?;
     say(&format!("{role} is removed"));
-    if let Err(error) = revoke(&cluster.client, &role.to_string()).await {
+    if let Err(error) = revoke(&cluster.client, &role.to_string()).await
+        && error.code != Code::NotFound
+    {
         say(&format!(
             "warning: its leases end only with their terms: {}",
             printable(&error.in_one_line())
@@ -247,8 +253,13 @@ pub(super) async fn wind_up(cluster: &Cluster, name: &str, record: &Database) ->
     cluster.client.destroy(&path, &[]).await.map(drop)
 }
 
-/// The leases of one database or of all, each with its database; and the last failure, after showing the others.
-async fn found(client: &Client, database: Option<&str>) -> Result<(Vec<(String, Listed)>, Result<(), Error>), Error> {
+/// The leases of one database or of all, each with its database; and the last failure, after showing the others. With
+/// `as_last_seen`, a database that does not answer is no failure.
+async fn found(
+    client: &Client,
+    database: Option<&str>,
+    as_last_seen: bool,
+) -> Result<(Vec<(String, Listed)>, Result<(), Error>), Error> {
     let names: Vec<String> = match database {
         Some(name) => vec![name.to_owned()],
         None => {
@@ -268,6 +279,11 @@ async fn found(client: &Client, database: Option<&str>) -> Result<(Vec<(String, 
     let (mut all, mut failures) = (Vec::new(), Vec::new());
     for (name, answer) in names.into_iter().zip(answers) {
         match answer {
+            Ok(operate::Listing { trouble: Some(why), .. }) if !as_last_seen => failures.push(
+                Error::new(Code::Local, format!("no lease of {name} can be ended now"))
+                    .because(why)
+                    .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove keep leases from going on"),
+            ),
             Ok(listing) => {
                 if let Some(why) = listing.trouble {
                     say(&format!(
@@ -289,7 +305,7 @@ async fn found(client: &Client, database: Option<&str>) -> Result<(Vec<(String, 
 }
 
 async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Settings) -> Result<(), Error> {
-    let (mut leases, whole) = found(client, database).await?;
+    let (mut leases, whole) = found(client, database, true).await?;
     leases.retain(|(_, lease)| all || lease.left_s > 0 || lease.sessions > 0 || lease.stuck.is_some());
     let shown = |(database, lease): (String, Listed)| {
         let sessions = counted(lease.sessions, "session", "sessions");
@@ -323,7 +339,7 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
 
 async fn revoke(client: &Client, which: &str) -> Result<(), Error> {
     let role = which.parse::<RoleName>().ok();
-    let (mut leases, mut whole) = found(client, role.as_ref().map(|role| role.database.as_str())).await?;
+    let (mut leases, mut whole) = found(client, role.as_ref().map(|role| role.database.as_str()), false).await?;
     leases.retain(|(_, lease)| match &role {
         Some(role) => lease.role == role.role && lease.left_s > 0,
         None => lease.id == which || lease.account == which,
@@ -333,7 +349,16 @@ async fn revoke(client: &Client, which: &str) -> Result<(), Error> {
         let none = || {
             Error::new(Code::NotFound, format!("there is no lease {}", printable(which))).next("symbolon lease list")
         };
-        say(&format!("no program has a lease of {}", role.ok_or_else(none)?));
+        let role = role.ok_or_else(none)?;
+        // A mistyped role must not look like success. Not everybody who may revoke may look.
+        if client
+            .metadata(&role.path())
+            .await
+            .is_err_and(|error| error.code == Code::NotFound)
+        {
+            return Err(no_role(&role));
+        }
+        say(&format!("no program has a lease of {role}"));
         return Ok(());
     }
     whole = Ok(());

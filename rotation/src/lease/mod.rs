@@ -75,6 +75,11 @@ pub trait Leases {
     /// Ends an account's sessions on this server.
     async fn kill(&mut self, account: &Account) -> Result<(), Trouble>;
 
+    /// Gives what a closed account owns to the account whose rights it had.
+    async fn hand_over(&mut self, _: &Account) -> Result<(), Trouble> {
+        Ok(())
+    }
+
     /// Drops an account. What it has made stays.
     async fn remove(&mut self, account: &Account) -> Result<(), Trouble>;
 
@@ -160,6 +165,8 @@ impl Lender {
             };
             holder.map_or(Ok(()), |holder| is_of(&account, holder))?;
             if account.closed_for_s().is_some() {
+                // The next program may need its tables at once. If this fails, `remove` tries again, and says why.
+                let _ = self.server.hand_over(&account).await;
                 return self.server.mirror(Some(id)).await;
             }
             // Another process may do the same just now, or a session may block the account's row. The next round sees it.

@@ -156,19 +156,41 @@ impl Leases for Postgres {
             return Ok(());
         }
         let done = async {
-            if let Some(like) = &account.marks.like {
-                self.take_over(account).await?;
-                self.bequeath(&account.name, like).await?;
-            }
+            self.hand_over(account).await?;
             self.run(&drop).await
         };
-        done.await.map_err(|trouble| Trouble {
-            next: format!(
+        let Err(trouble) = done.await else { return Ok(()) };
+        // Such a transaction outlives its session, and keeps its locks.
+        let asked = format!(
+            "SELECT gid, database FROM pg_prepared_xacts WHERE owner = {}",
+            escape_literal(&account.name)
+        );
+        let next = match self.rows(&asked).await?.first() {
+            Some(row) => format!(
+                "as a superuser, in {}: ROLLBACK PREPARED {}",
+                row.get::<_, &str>(1),
+                escape_literal(row.get(0))
+            ),
+            None => format!(
                 "as a superuser, in each database: REASSIGN OWNED BY {0} TO …; DROP OWNED BY {0}",
                 account.name
             ),
-            ..trouble
-        })
+        };
+        Err(Trouble { next, ..trouble })
+    }
+
+    async fn hand_over(&mut self, account: &Account) -> Result<(), Trouble> {
+        let asked = format!(
+            "SELECT FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = to_regrole({}) LIMIT 1",
+            escape_literal(&escape_identifier(&account.name))
+        );
+        if let Some(like) = &account.marks.like
+            && !self.rows(&asked).await?.is_empty()
+        {
+            self.take_over(account).await?;
+            self.bequeath(&account.name, like).await?;
+        }
+        Ok(())
     }
 }
 

@@ -72,7 +72,11 @@ impl Postgres {
                 (trouble, true) => Trouble {
                     fault: Fault::Session,
                     message: format!("{address} accepts the password of {user}, but opens no session"),
-                    next: "give it more sessions (ALTER ROLE … CONNECTION LIMIT), or the right to use the database (GRANT CONNECT ON DATABASE …)".to_owned(),
+                    next: match error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) {
+                        true => "give it more sessions: ALTER ROLE … CONNECTION LIMIT",
+                        false => "GRANT CONNECT ON DATABASE … to it, or to the account whose rights it has",
+                    }
+                    .to_owned(),
                     ..trouble
                 },
                 (trouble, false) => trouble,
@@ -256,11 +260,15 @@ fn failed(address: &Address, user: &str, error: &tokio_postgres::Error) -> Troub
         }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
             format!("{place} does not let {user} in"),
-            "pg_hba.conf on the server says who may log in from where".to_owned(),
+            "pg_hba.conf on the server says who may log in from where; `+ACCOUNT` there also lets in the accounts with its rights".to_owned(),
         ),
         code if *code == SqlState::INVALID_CATALOG_NAME => (
             format!("{place} has no database {}", address.name),
             "check the end of the address: postgres://ADMIN@HOST/DATABASE".to_owned(),
+        ),
+        code if *code == SqlState::INSUFFICIENT_PRIVILEGE && answer.file() == Some("guc.c") => (
+            format!("{user} may not copy a setting of that account on {place}"),
+            format!("as a superuser: GRANT SET ON PARAMETER … TO {user}"),
         ),
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => (
             format!("{user} may not do that on {place}"),

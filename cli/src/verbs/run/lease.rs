@@ -42,17 +42,29 @@ impl FromStr for Asked {
     }
 }
 
+/// How the variables with the parts of a login begin.
+fn stem(name: &str) -> String {
+    match name {
+        LIBPQ => LIBPQ.to_owned(),
+        name => format!("{}_", name.strip_suffix("_URL").unwrap_or(name)),
+    }
+}
+
 /// The leases of a command, by the names of their variables.
 pub(super) struct Leases(Vec<(String, Lease)>);
 
 impl Leases {
     /// Gets all, or none.
     pub(super) async fn begin(client: &Client, asked: &[Asked], purpose: &str) -> Result<Self, Error> {
-        if let Some(twice) = asked
-            .iter()
-            .find(|one| asked.iter().filter(|other| other.name == one.name).count() > 1)
-        {
-            return Err(usage(format!("two leases are called {}", twice.name)).next("give each a name of its own"));
+        if let Some(twice) = asked.iter().find(|one| {
+            asked
+                .iter()
+                .filter(|other| stem(&other.name) == stem(&one.name))
+                .count()
+                > 1
+        }) {
+            return Err(usage(format!("two leases would both set {}USER", stem(&twice.name)))
+                .next("give each a name of its own"));
         }
         let mut leases = Self(Vec::new());
         for Asked { name, role } in asked {
@@ -82,10 +94,7 @@ impl Leases {
                 ("HOST", &address.host),
                 ("PORT", &port),
             ];
-            let stem = match name.as_str() {
-                LIBPQ => LIBPQ.to_owned(),
-                name => format!("{}_", name.strip_suffix("_URL").unwrap_or(name)),
-            };
+            let stem = stem(name);
             parts.push((if name == LIBPQ { "DATABASE" } else { "NAME" }, &address.name));
             all.extend(
                 parts
