@@ -96,3 +96,22 @@ async fn an_address_at_which_a_node_is_not_found_changes_nothing() {
     assert!(text(&refused.stderr).contains("127.0.0.1:9, and is not found there"));
     assert!(!text(&world.run(&["status"]).stderr).contains("roster 1"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_nodes_swap_their_addresses() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    world.put("prod/key", b"value");
+    let roster = client(&world).await.roster().clone();
+    world.cluster.stop_all().await.unwrap();
+    for (node, other) in [(1, 3), (3, 1)] {
+        let [own, new] = [node, other].map(|node| &roster.node(node).unwrap().address);
+        let path = world.cluster.paths().config(node);
+        let config = std::fs::read_to_string(&path).unwrap();
+        // `listen` and `address`; the port for HTTP may have the same number.
+        std::fs::write(&path, config.replacen(own, new, 2)).unwrap();
+    }
+    world.cluster.start_all(READY_WITHIN).await.unwrap();
+    world.says(0, "symbolon node move --yes", "move node 3");
+    reads(&client(&world).await).await;
+}

@@ -88,10 +88,11 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
     world.put("prod/other", b"afterwards");
     world.ok(&["audit", "verify", "--node", "1"]);
     world.ok(&["audit", "verify", "--node", "5"]);
-    for (entry, proof) in [("1:0", "again.proof"), ("5:0", "new.proof")] {
+    world.ok(&["get", "prod/key", "--reveal", "--receipt", "receipt"]);
+    for (entry, proof) in [("receipt", "read.proof"), ("1:0", "again.proof"), ("5:0", "new.proof")] {
         world.ok(&["audit", "prove", entry, "--to", proof]);
     }
-    for proof in ["before.proof", "again.proof", "new.proof"] {
+    for proof in ["before.proof", "read.proof", "again.proof", "new.proof"] {
         world.ok(&["audit", "verify", "--proof", proof]);
     }
 
@@ -166,6 +167,33 @@ async fn a_node_that_was_away_at_the_change_learns_of_it() {
     for away in [1, 2] {
         world.cluster.kill(away).unwrap();
     }
+    assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_from_before_a_replacement_a_restart_and_a_move_finds_the_others() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    let (disk, backup) = (world.cluster.paths().data(1), world.path("backup"));
+    world.cluster.pause(1).unwrap();
+    copy(&disk, &backup);
+    world.cluster.resume(1).unwrap();
+    world.cluster.burn(3).unwrap();
+    let entry = newcomer(&mut world, 4, "local-3").await;
+    world.ok(&["node", "replace", "3", &entry, "--yes"]);
+    world.cluster.stop(2).await.unwrap();
+    world.cluster.rehouse(2).unwrap();
+    world.cluster.start(2).unwrap();
+    until_ready(&world, 2).await;
+    world.ok(&["node", "move", "--yes"]);
+    world.put("prod/key", b"value");
+
+    world.cluster.kill(1).unwrap();
+    std::fs::remove_dir_all(&disk).unwrap();
+    copy(&backup, &disk);
+    world.cluster.start(1).unwrap();
+    until_ready(&world, 1).await;
+    world.cluster.stop(2).await.unwrap();
     assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
 }
 

@@ -355,7 +355,14 @@ impl Node {
         let known = |host: &String| self.net.roster.nodes.iter().any(|node| node.address == *host);
         let mut dialling = JoinSet::new();
         let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let fallback = self.net.fallback.iter().filter(|host| !known(host)).cloned();
+        // If another one answers there, nodes may have swapped their addresses.
+        let swapped = |host: &String| told.code == Code::NotTheNode && *host != self.member.address;
+        let fallback = self
+            .net
+            .fallback
+            .iter()
+            .filter(|host| !known(host) || swapped(host))
+            .cloned();
         for host in fallback.chain(moved) {
             let node = self.clone();
             dialling.spawn(async move { node.dial_host(&host).await });
@@ -363,6 +370,7 @@ impl Node {
         while let Some(joined) = dialling.join_next().await {
             match joined.unwrap_or_else(|aborted| Err(Error::new(Code::Internal, aborted.to_string()))) {
                 Ok(live) => return Ok(live),
+                Err(error) if error.code == Code::NotTheNode && told.code == error.code => {}
                 Err(error) => told.because.extend(error.because.iter().cloned()),
             }
         }

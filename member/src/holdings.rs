@@ -81,6 +81,9 @@ pub(crate) struct Holdings {
     /// Nodes that gave wrong parts; 0 if it is not known which one did.
     liars: Mutex<BTreeSet<u16>>,
     again: Notify,
+    /// How often a new count was requested, and one more than that when the last finished count began.
+    requested: AtomicU64,
+    counted: AtomicU64,
 }
 
 impl Holdings {
@@ -136,7 +139,13 @@ impl Holdings {
 
     /// Requests a new count, because a fragment could not be opened.
     pub(crate) fn look_again(&self) {
+        self.requested.fetch_add(1, Ordering::SeqCst);
         self.again.notify_one();
+    }
+
+    /// Whether a count is due or under way.
+    pub(crate) fn is_counting(&self) -> bool {
+        self.counted.load(Ordering::SeqCst) <= self.requested.load(Ordering::SeqCst)
     }
 }
 
@@ -153,10 +162,12 @@ pub(crate) async fn compare(member: Arc<Member>, news: mpsc::UnboundedSender<New
         if let Err(fault) = erase_gone(&member.store, &member.local).await {
             tracing::error!(%fault, "own fragments of versions that are gone cannot be erased");
         }
+        let requested = member.holdings.requested.load(Ordering::SeqCst);
         let wanted = count(&member, &news, prove).await.unwrap_or_else(|fault| {
             tracing::error!(%fault, "own fragments cannot be compared with the versions that there are");
             Vec::new()
         });
+        member.holdings.counted.store(requested + 1, Ordering::SeqCst);
         let [_, missing, unproven] = member.holdings.counts();
         let serves = *standing.borrow() == Standing::Serving;
         // If what came back was not stored, the disk is full: asking for it at once would not help.

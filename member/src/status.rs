@@ -21,6 +21,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
     let chain = member.consensus.chain_at(shown.applied).ok().flatten();
     let successor = shown.successor.as_deref();
     let mark = member.consensus.marks().borrow().clone();
+    let counting = member.holdings.is_counting();
     let [fragments, fragments_missing, fragments_unproven] = member.holdings.counts();
     v1::StatusReply {
         node: member.node.into(),
@@ -61,6 +62,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
         fragments,
         fragments_missing,
         fragments_unproven,
+        counting,
         wrong_parts: member.holdings.liars().into_iter().map(u32::from).collect(),
         lost: shown.lost.iter().copied().map(u32::from).collect(),
         moved: member.peers.moved().into_iter().map(moved).collect(),

@@ -115,6 +115,11 @@ impl Peers {
         lock(&self.came_from).insert(node, address);
     }
 
+    /// The same for a boot that this node cannot check: it may have moved under a roster that this one has missed.
+    pub(crate) fn may_be_at(&self, node: u16, address: SocketAddr) {
+        lock(&self.came_from).entry(node).or_insert(address);
+    }
+
     async fn connection(&self, node: u16) -> Option<Connection> {
         let peer = self.peers.get(&node)?;
         let mut state = peer.state.lock().await;
@@ -228,6 +233,14 @@ impl Peers {
         let Some(statement) = hello.ok().and_then(|hello| hello.boot) else {
             return false;
         };
+        if statement.roster_hash != self.roster.hash.as_slice() {
+            // This node may have missed a change of nodes. The steps to it prove themselves, whichever boot shows them.
+            let answer = tell(connection, self.introduction.clone()).await;
+            if let Some(peer_response::Result::Rosters(shown)) = answer.and_then(|answer| answer.result) {
+                *lock(&self.shown) = shown.steps;
+            }
+            return false;
+        }
         let checked = check_boot(&self.roster, &AwsLc, &statement);
         checked.is_some_and(|(of, boot)| of == node && boot.tls_key == leaf.key)
             && BootId::of(&statement) > BootId::of(&newest)

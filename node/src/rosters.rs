@@ -53,16 +53,24 @@ pub(crate) fn cluster(config: &Config) -> Result<Endpoint, RunError> {
     Ok(Endpoint::parse(address)?)
 }
 
-/// Where nodes may be that do not answer at the roster's address: the hosts of the cluster's address.
+/// Where nodes may be that do not answer at the roster's address: the other hosts of the cluster's address. If this node has taken
+/// another's address, others may have done the same.
 pub(crate) fn elsewhere(config: &Config, roster: &Roster) -> Result<Vec<String>, RunError> {
-    if config.cluster.is_none() {
-        return Ok(Vec::new());
-    }
-    let named = |host: &&String| roster.nodes.iter().all(|node| node.address != **host);
     let own = config.advertised();
-    let cluster = cluster(config)?;
-    let hosts = cluster.hosts().iter().filter(|host| **host != own);
-    Ok(hosts.filter(named).cloned().collect())
+    let mut hosts = match config.cluster {
+        Some(_) => cluster(config)?.hosts().to_vec(),
+        None => Vec::new(),
+    };
+    hosts.retain(|host| roster.nodes.iter().all(|node| node.address != *host));
+    if roster
+        .nodes
+        .iter()
+        .any(|node| node.address == own && node.index != config.node)
+    {
+        hosts.extend(roster.nodes.iter().map(|node| node.address.clone()));
+    }
+    hosts.retain(|host| *host != own);
+    Ok(hosts)
 }
 
 fn kept(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {

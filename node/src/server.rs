@@ -304,6 +304,7 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     };
     let _place = server.guests.peer(claimed, connection);
     let Some((node, statement, budgets)) = introduced(member, connection, leaf, claimed).await else {
+        server.peers.may_be_at(claimed, connection.remote_address());
         return refuse();
     };
     server.peers.came_from(node, connection.remote_address());

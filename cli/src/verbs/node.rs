@@ -100,7 +100,7 @@ async fn replace(asked: &Replace, settings: &Settings) -> Result<u8, Error> {
         };
     }
     if entries.is_empty() {
-        return guide(&client, &roster, &leaving);
+        return guide(&client, &answers, &leaving);
     }
     if entries.len() != leaving.len() {
         let told = format!(
@@ -201,7 +201,16 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
     let done = match waiting.filter(same) {
         Some(next) => follow(&client, next.version, settings).await?,
-        None => propose(&client, nodes, asked, (&[], "Move?"), settings).await?,
+        None => {
+            propose(
+                &client,
+                nodes,
+                asked,
+                (old_clients(&answers).as_slice(), "Move?"),
+                settings,
+            )
+            .await?
+        }
     };
     if asked.save.is_none() {
         say(&format!("the cluster's address is now {}", client.endpoint()));
@@ -225,8 +234,15 @@ fn parse(what: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error>
 }
 
 /// Says how the new machines are set up.
-fn guide(client: &Client, roster: &Roster, leaving: &BTreeSet<u16>) -> Result<u8, Error> {
-    let first = client.free_index();
+fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<u8, Error> {
+    let (first, roster) = (client.free_index(), client.roster());
+    let unseal = match answers
+        .iter()
+        .any(|(_, answer)| answer.as_ref().is_ok_and(|status| status.unseal.is_some()))
+    {
+        true => "sed -i -e '1i unseal = \"quorum\"' -e '/^unseal *=/d' /etc/symbolon/node.toml\n  ",
+        false => "",
+    };
     let mut files = Vec::new();
     let mut told =
         vec!["With its token and any backup, a node needs no other: symbolon-node restore. Without:".to_owned()];
@@ -236,7 +252,7 @@ fn guide(client: &Client, roster: &Roster, leaving: &BTreeSet<u16>) -> Result<u8
         told.push(format!(
             "on the new machine, as root, with the package symbolon-node:\n  \
              symbolon-node setup --node {node} --region {} --address HOST:7601 --cluster '{}' > node-{node}.toml\n  \
-             systemctl enable --now --no-block symbolon-node",
+             {unseal}systemctl enable --now --no-block symbolon-node",
             printable(region),
             client.endpoint(),
         ));
@@ -306,19 +322,21 @@ fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
             ));
         }
     }
+    risks.extend(old_clients(answers));
+    risks
+}
+
+/// A warning about programs that may not follow a change of nodes.
+fn old_clients(answers: &[Answer]) -> Option<String> {
     let old: BTreeSet<&String> = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .flat_map(|status| &status.old_clients)
         .collect();
-    if !old.is_empty() {
-        let names: Vec<String> = old.into_iter().map(|name| printable(name)).collect();
-        risks.push(format!(
-            "these programs use earlier builds of the client: restart them afterwards, or their watches stay silent: {}",
-            names.join(", ")
-        ));
-    }
-    risks
+    let names = Vec::from_iter(old.into_iter().map(|name| printable(name))).join(", ");
+    (!names.is_empty()).then(|| format!(
+        "update these programs first. They use earlier builds of the client, which miss changes afterwards or refuse all nodes: {names}"
+    ))
 }
 
 /// Whether a roster has these nodes.
@@ -500,6 +518,7 @@ fn far(answers: &[Answer], version: u64) -> Option<String> {
     }
     let all = known.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
     let late = answers.iter().filter_map(|(node, answer)| match answer {
+        Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} counts its fragments")),
         // Values may be written meanwhile. A node that has just begun has not counted yet.
         Ok(status)
             if status.state == "serving" && status.fragments_missing == 0 && (status.fragments > 0 || all == 0) =>

@@ -10,7 +10,6 @@ use symbolon_client::audit::{
 use symbolon_client::{Client, Opened};
 use symbolon_crypto::Hash;
 use symbolon_wire::Code;
-use symbolon_wire::roster::Roster;
 
 use crate::failure::{Error, file, local, usage};
 use crate::limits::{PROOF_FILE_BYTES_MAX, PROVEN_WITHIN};
@@ -175,7 +174,12 @@ fn parsed<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -
 }
 
 /// Saves what the nodes signed for a read.
-pub(crate) fn keep_receipt(to: &Path, roster: &Roster, path: &str, opened: &Opened) -> Result<(), Error> {
+pub(crate) fn keep_receipt(
+    to: &Path,
+    genesis: &symbolon_crypto::Hash,
+    path: &str,
+    opened: &Opened,
+) -> Result<(), Error> {
     let receipts: Vec<SignedReply> = opened.receipts.iter().filter_map(SignedReply::of).collect();
     for silent in &opened.receipts {
         if silent.audit_leaf.is_none() {
@@ -190,7 +194,7 @@ pub(crate) fn keep_receipt(to: &Path, roster: &Roster, path: &str, opened: &Open
     }
     let receipt_file = ReceiptFile {
         format: RECEIPT_FORMAT.to_owned(),
-        genesis: hex::encode(roster.hash),
+        genesis: hex::encode(genesis),
         path: path.to_owned(),
         version: opened.version,
         receipts,

@@ -292,7 +292,7 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let opened = opened.map_err(|error| nothing_there(error, &path))?;
     warn_of_culprits(&opened);
     if let Some(receipt) = &get.receipt {
-        prove::keep_receipt(receipt, client.roster(), path.as_str(), &opened)?;
+        prove::keep_receipt(receipt, client.endpoint().genesis(), path.as_str(), &opened)?;
     }
     if let Some(out) = &get.out {
         let create = std::fs::OpenOptions::new()

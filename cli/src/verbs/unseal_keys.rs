@@ -22,10 +22,17 @@ pub(crate) async fn tell(client: &Client) -> Result<(), Error> {
 /// What the keys need; nothing where nodes open with their tokens alone.
 pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<String>, Error> {
     let nodes = seen(answers);
-    match nodes.is_empty() {
-        true => Ok(Vec::new()),
-        false => Ok(warnings(&nodes, &client.operators().await?)),
+    if nodes.is_empty() {
+        return Ok(Vec::new());
     }
+    let mut all = warnings(&nodes, &client.operators().await?);
+    let alone = answers
+        .iter()
+        .filter(|(node, answer)| answer.is_ok() && !nodes.contains_key(node));
+    all.extend(alone.map(|(node, _)| {
+        format!("node {node} opens by its token alone, unlike others: set unseal = \"quorum\" in its node.toml, and restart it")
+    }));
+    Ok(all)
 }
 
 type Seen<'a> = BTreeMap<u16, &'a UnsealStatus>;
