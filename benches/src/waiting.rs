@@ -6,7 +6,8 @@ use crate::rows::Bench;
 use crate::table::Table;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use symbolon_client::{Client, Code, Error, v1};
+use symbolon_client::{Client, Code, Error, Options, v1};
+use symbolon_devcluster::AgentSpec;
 
 use tokio::task::JoinSet;
 
@@ -30,6 +31,12 @@ async fn wait(client: Client) -> Result<(), Error> {
 }
 
 impl Bench<'_> {
+    /// A person who approves: the operator owns all agents here.
+    async fn lead(&self) -> Result<Client, BenchError> {
+        let identity = self.cluster.person(&self.operator, AgentSpec::new("lead", &[])).await?;
+        Ok(self.cluster.client(identity, Options::default()).await?)
+    }
+
     pub(crate) async fn waiting(&mut self) -> Result<(), BenchError> {
         let mut sources = self.operator.policies().await?.sources;
         sources.push(v1::PolicySource {
@@ -68,8 +75,9 @@ impl Bench<'_> {
             ended??;
         }
         table.print();
+        let lead = self.lead().await?;
         let begun = Instant::now();
-        let attempts = self.operator.attempts().await?;
+        let attempts = lead.attempts().await?;
         let requests = BTreeSet::from_iter(attempts.iter().map(|one| &one.holder)).len();
         println!(
             "an approver gets {requests} requests with {} paths in {} ms",

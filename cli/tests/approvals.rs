@@ -70,6 +70,23 @@ async fn an_agent_waits_until_a_person_approves_or_refuses() {
         "./typing symbolon --identity lead.identity get prod/db/password --reveal",
     );
 
+    world.says(
+        7,
+        "symbolon approve report-bot --withdraw",
+        "nothing that you could withdraw",
+    );
+    world.says(2, "symbolon agent suspend report-bot 4h", "--for 4h");
+    world.ends(0, "symbolon allow billing-bot --read prod --expires 1d");
+    world.says(
+        0,
+        "symbolon allow billing-bot --read prod/db --if-approved-by leads --expires 1d",
+        "without an approval",
+    );
+    world.says(
+        0,
+        "symbolon allow report-bot --read prod/db/x --if-approved-by others --expires 1d",
+        "outside others",
+    );
     world.ends(0, "symbolon agent suspend report-bot prod/db --for 1h");
     world.says(4, &get, "suspended");
     world.says(0, "symbolon agent list", "prod/db until");
@@ -95,6 +112,8 @@ async fn one_approval_covers_a_run_and_changes_wait_too() {
     .await;
     world.ends(0, &format!("{APPROVE} report-bot"));
     assert_eq!(run.line(), "shop");
+    let told = world.ends(0, "symbolon run --env A=prod/db/user -- cat lead.identity");
+    assert!(!told.contains("PRIVATE KEY") || told.contains("cannot hide"), "{told}");
 
     let changes = r#"permit(principal is Agent, action in [Action::"write", Action::"destroy"], resource) when { context.approvals >= 1 };"#;
     fs::write(

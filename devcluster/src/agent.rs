@@ -60,6 +60,31 @@ impl Cluster {
     /// # Errors
     /// [`AgentError`].
     pub async fn agent(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
+        self.register(
+            operator,
+            spec,
+            PrincipalKind::Agent,
+            format!("{TRUST_DOMAIN}/operator/op-1"),
+        )
+        .await
+    }
+
+    /// The same for a person, who is their own owner.
+    ///
+    /// # Errors
+    /// As [`Cluster::agent`].
+    pub async fn person(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
+        let owner = spec.spiffe_id();
+        self.register(operator, spec, PrincipalKind::Person, owner).await
+    }
+
+    async fn register(
+        &self,
+        operator: &Client,
+        spec: AgentSpec<'_>,
+        kind: PrincipalKind,
+        owner: String,
+    ) -> Result<Arc<Identity>, AgentError> {
         let identity = Identity::generate(&spec.spiffe_id(), &mut rand::rng())?;
         let file: PathBuf = self.paths().identity(spec.name);
         identity
@@ -70,9 +95,9 @@ impl Cluster {
         let command = v1::RegisterPrincipal {
             id: Bytes::copy_from_slice(identity.principal().bytes()),
             tenant: Bytes::copy_from_slice(operator.roster().first_tenant.bytes()),
-            kind: PrincipalKind::Agent as u32,
+            kind: kind as u32,
             name: spec.spiffe_id(),
-            owner: format!("{TRUST_DOMAIN}/operator/op-1"),
+            owner,
             purpose: "local cluster".to_owned(),
             expires_ms: u64::try_from(expires.as_millis()).map_err(|_| AgentError::Clock)?,
             groups: spec.groups.iter().map(|group| (*group).to_owned()).collect(),

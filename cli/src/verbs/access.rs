@@ -86,7 +86,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let rules = rules(&set, agent, access.action, None)?;
         let nothing = format!("no policy lets {} {}", agent.name, access.action.name());
         let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
-        let records: Vec<Record> = rules.iter().filter(|_| permitted).map(rule).collect();
+        let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|one| rule(one, &set)).collect();
         settings.output.list(&records, &nothing)?;
         return Ok(crate::DONE);
     };
@@ -212,9 +212,10 @@ fn refused(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'stati
     }
 }
 
-fn rule(rule: &Rule) -> Record {
+fn rule(rule: &Rule, set: &PolicySet) -> Record {
     let condition = match (&rule.policy.note, rule.conditional) {
         (Some(note), _) => note.to_string(),
+        (None, true) if set.asking_for_approvals().any(|one| *one == rule.policy) => "depends on approvals".to_owned(),
         (None, true) => "if its condition holds".to_owned(),
         (None, false) => String::new(),
     };

@@ -99,6 +99,21 @@ pub(super) async fn suspend(
         let path = path
             .map(|path| crate::session::secret_path(path.trim_end_matches('/')))
             .transpose()?;
+        if let Some(path) = path.as_ref().map(|path| path.as_str())
+            && client
+                .metadata(path)
+                .await
+                .is_err_and(|error| error.code == symbolon_wire::Code::NotFound)
+            && client.list(path, "", 1).await.is_ok_and(|page| page.entries.is_empty())
+        {
+            if crate::times::parse_duration(path).is_ok() {
+                return Err(usage(format!("{path} is no secret or folder; nothing was suspended"))
+                    .next(format!("for a time, write --for {path}")));
+            }
+            crate::output::say(&format!(
+                "warning: there is nothing in {path}, so this takes nothing away yet; check its spelling"
+            ));
+        }
         let now_ms = client.ask_the_time().await;
         let new = v1::Suspension {
             path: path.map(|path| path.to_string()).unwrap_or_default(),

@@ -47,7 +47,7 @@ pub(crate) struct Allow {
     /// Until when: 90d, or 2027-06-30
     #[arg(long, value_parser = parse_expiry, value_name = "TIME", allow_hyphen_values = true)]
     expires: Expiry,
-    /// Only while a person of this group has approved it (symbolon approve)
+    /// Only while it is approved; the people of this group get the right to approve it
     #[arg(long, value_name = "GROUP")]
     if_approved_by: Option<String>,
     /// Only jobs on this branch, such as main or 'release/*'
@@ -105,8 +105,23 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let name = allow.file_name(&subject);
     let text = policy(allow, &subject, &resources, (&name, expires_ms));
     let current = while_waiting("asking for the current policies", client.policies()).await?;
+    let mut warnings = Vec::new();
+    if let Some(group) = &allow.if_approved_by {
+        secret_path(group)?;
+        warnings =
+            super::approve::other_ways(&client, (&current, &name), (&subject.whom.name, group), &allow.read).await?;
+    } else if current
+        .sources
+        .iter()
+        .any(|old| old.name.ends_with(&name) && old.text.contains("context.approvals"))
+    {
+        warnings.push("so far this needed an approval, and now it needs none; --if-approved-by keeps that".to_owned());
+    }
     let made = Made::new(&allow.policies, current, vec![(name, text)])?;
     say(&made.differences());
+    for warning in warnings {
+        say(&format!("warning: {}", crate::output::printable(&warning)));
+    }
     if allow.dry_run {
         return Ok(crate::DONE);
     }
@@ -147,9 +162,7 @@ async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
             .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
         _ => error,
     })?;
-    if let Some(group) = &allow.if_approved_by {
-        check_approvers(client, group, &found).await?;
-    }
+
     let mut kind = PrincipalKind::from_number(found.kind)
         .map_or("unknown", PrincipalKind::name)
         .to_owned();
@@ -165,23 +178,6 @@ async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
             claims: vec![("id".to_owned(), id)],
         },
     })
-}
-
-/// Warns if nobody could approve.
-async fn check_approvers(client: &Client, group: &String, holder: &v1::Principal) -> Result<(), Error> {
-    secret_path(group)?;
-    let all = while_waiting("asking for principals", client.principals())
-        .await?
-        .principals;
-    let mut people = all
-        .iter()
-        .filter(|one| [PrincipalKind::Person as u32, PrincipalKind::Operator as u32].contains(&one.kind));
-    if !people.any(|one| one.groups.contains(group) && ![&one.owner, &one.name].contains(&&holder.owner)) {
-        say(&format!(
-            "warning: {group} has no person yet, beside this agent's owner: symbolon agent register FILE.pub --kind person --group {group}"
-        ));
-    }
-    Ok(())
 }
 
 impl Allow {

@@ -166,6 +166,11 @@ pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
             .filter(|line| Some(line) != decision.risk_in_words().as_ref());
         let lines = String::from_iter(risks.chain(why).map(|line| format!("  {}\n", printable(&line))));
         write_all(&format!("{verdict}{flagged}{risk}\n{lines}"))?;
+        if exit == Exit::Denied && asked.id.is_none() && set.names().any(|name| name.id == asked.name) {
+            crate::output::say(
+                "note: policies of symbolon allow also ask for the agent's id: add --id, from symbolon agent list",
+            );
+        }
     } else {
         let record = Record::new()
             .with("allowed", decision.allowed())

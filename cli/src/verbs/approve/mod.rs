@@ -1,5 +1,6 @@
 //! `approve`: a person lets another principal do something for a time, refuses it, or takes that back.
 
+mod other_ways;
 mod requests;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use crate::session::{connect_for_long, secret_path};
 use crate::settings::Settings;
 use crate::times::{brief, ms, parse_duration, time};
 use crate::{agree, passphrase, upgrade};
+pub(super) use other_ways::other_ways;
 
 const APPROVED_FOR: Duration = Duration::from_secs(30 * 60);
 const REFUSED_FOR: Duration = Duration::from_secs(3_600);
@@ -102,7 +104,18 @@ async fn decide(
     let is_yes = !asked.withdraw && asked.refuse.is_none();
     let term = asked.term.unwrap_or(if is_yes { APPROVED_FOR } else { REFUSED_FOR });
     let attempts = match what.is_empty() && !asked.withdraw {
-        true => requests::named(client, who).await?,
+        true => match requests::named(client, who).await {
+            // A no can still stop what others have approved.
+            Err(error) if error.code == Code::NotFound && !is_yes => {
+                let given = client.holders(who).await?.into_iter().flat_map(|one| one.approvals);
+                what.extend(given.filter(|one| !one.refused).flat_map(|one| one.what));
+                if what.is_empty() {
+                    return Err(error);
+                }
+                Vec::new()
+            }
+            named => named?,
+        },
         false => Vec::new(),
     };
     let mut holder = holder(client, attempts.first().map_or(who, |first| &first.holder_name)).await?;
@@ -111,6 +124,17 @@ async fn decide(
             usage("this identity has no passphrase, so every program on this machine could approve with it")
                 .next("give it one: symbolon identity passphrase. For daily work, keep a second identity"),
         );
+    }
+    let own = client.identity().principal();
+    let is_own = |one: &v1::Approval| {
+        one.approver == own.bytes().as_slice() || holder.id == own.bytes().as_slice() && !one.refused
+    };
+    if asked.withdraw && !holder.approvals.iter().any(is_own) {
+        return Err(Error::new(
+            Code::NotFound,
+            format!("{} has nothing that you could withdraw", holder.name),
+        )
+        .next("symbolon approve --given; --refuse stops what others have approved"));
     }
     if !attempts.is_empty() {
         say(&requests::in_full(&holder, &attempts, client.now_ms()));
@@ -121,8 +145,11 @@ async fn decide(
         }));
         if is_yes {
             let question = format!("Approve this for {}?", humantime::format_duration(term));
-            agree::to(&question)
-                .map_err(|error| error.next("to approve without a question, name the agent and the paths"))?;
+            agree::to(&question).map_err(|error| {
+                error.next(
+                    "the answer is the whole word yes; to approve without a question, name the agent and the paths",
+                )
+            })?;
         }
     }
     let mut said = v1::ApproveAccess {
@@ -155,10 +182,19 @@ async fn decide(
     );
     if asked.withdraw {
         let left = self::holder(client, name).await?.approvals;
-        let done = if left == holder.approvals {
-            "there was nothing of yours to withdraw"
-        } else {
-            "withdrawn"
+        let stays = |by: &v1::Approval, one: &v1::Approved| {
+            left.iter()
+                .any(|now| now.approver == by.approver && now.what.contains(one))
+        };
+        let gone = Vec::from_iter(
+            holder
+                .approvals
+                .iter()
+                .flat_map(|by| by.what.iter().filter(move |one| !stays(by, one)).cloned()),
+        );
+        let done = match gone.is_empty() {
+            true => "there was nothing of yours to withdraw".to_owned(),
+            false => format!("withdrawn: {}", v1::Approved::in_words(&gone)),
         };
         let more = if left.is_empty() {
             ""
@@ -175,6 +211,15 @@ async fn decide(
         say(&printable(&format!(
             "{verdict}: {name} {may} {what} until {until} UTC, as far as policies ask for your approval"
         )));
+        let overlaps = |one: &v1::Approved| said.what.iter().any(|new| new.includes(one) || one.includes(new));
+        for no in holder.approvals.iter().filter(|one| {
+            is_yes && one.refused && one.approver != own.bytes().as_slice() && one.what.iter().any(overlaps)
+        }) {
+            say(&printable(&format!(
+                "warning: {} has refused it, and that counts more: {}",
+                no.approver_name, no.reason
+            )));
+        }
     }
     match settings.output.for_people() {
         true => Ok(()),

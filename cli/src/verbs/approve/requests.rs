@@ -69,8 +69,13 @@ pub(super) fn in_full(holder: &v1::Holder, attempts: &[v1::Attempt], now_ms: u64
         brief(since_ms(attempts), now_ms)
     );
     let each = attempts.iter().map(|one| {
+        let versions = if ["delete", "undelete", "destroy"].contains(&one.action.as_str()) {
+            ", any or all of its versions"
+        } else {
+            ""
+        };
         format!(
-            "  {} {}   from {}, and says {:?}",
+            "  {} {}{versions}   from {}, and says {:?}",
             one.action, one.path, one.source, one.purpose
         )
     });
