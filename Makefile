@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-approvals demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
+.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-approvals demo-scan demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup:
@@ -36,6 +36,10 @@ demo-leases: build
 demo-approvals: build
 	PATH=$(CURDIR)/target/debug:$$PATH clients/approvals/demo
 
+# Keys that lie around are found and moved, and real programs go on.
+demo-scan: build
+	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/demo
+
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
 	cargo build -p symbolon-cli -p symbolon-node --bins --features symbolon-cli/evidence
@@ -69,6 +73,7 @@ test: sabotaged
 test-clients: build
 	target/debug/symbolon run --check
 	clients/run
+	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/tools
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/settings
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/popular
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/conformance

@@ -30,7 +30,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Secrets",
         &[
-            "put", "get", "edit", "list", "import", "history", "watch", "metadata", "delete", "undelete", "destroy",
+            "put", "get", "edit", "list", "scan", "import", "history", "watch", "metadata", "delete", "undelete",
+            "destroy",
         ],
     ),
     ("Programs that use them", &["run", "mcp", "runs"]),
@@ -95,6 +96,8 @@ pub(crate) enum Verb {
     Get(verbs::secrets::Get),
     /// Change a value in your editor
     Edit(verbs::edit::Edit),
+    /// Find the keys that lie around in files and in git, offline
+    Scan(verbs::scan::Scan),
     /// Take over secrets from .env files, Vault, folders, other clusters
     Import(verbs::import::Import),
     /// List a folder

@@ -1,5 +1,7 @@
-//! `.env` files, with lines `NAME=value`: for `put --batch` and `get --format env`. `${NAME}` stands for the value of a
+//! `.env` files, with lines `NAME=value`. `${NAME}` stands for the value of a
 //! variable above it, except in single quotes; other `$` stay, because a secret may contain any character.
+
+use std::ops::Range;
 
 use zeroize::Zeroizing;
 
@@ -11,21 +13,70 @@ pub(crate) struct Variable {
     pub(crate) value: Zeroizing<String>,
     /// Whether it holds a `#` without quotes, behind which some libraries read nothing.
     pub(crate) has_sign: bool,
+    /// Where its value is in the text, with its quotes.
+    pub(crate) at: Range<usize>,
 }
+
+impl Variable {
+    /// One that is in no file.
+    pub(crate) fn new(name: &str, value: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            value: Zeroizing::new(value.to_owned()),
+            has_sign: false,
+            at: 0..0,
+        }
+    }
+
+    /// Its quotation mark in this text, if any, and what stands within.
+    pub(crate) fn written<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
+        let whole = text.get(self.at.clone()).unwrap_or_default();
+        let within = |quote| Some((quote, whole.strip_prefix(quote)?.strip_suffix(quote)?));
+        ["'", "\"", "`"].into_iter().find_map(within).unwrap_or(("", whole))
+    }
+}
+
+/// What stands behind `proxy`, by the numbers of these lines.
+type Proxied<'a> = Vec<(usize, &'a str)>;
 
 /// Reads a file. Errors name the line, but never quote it.
 pub(crate) fn parse(text: &str) -> Result<Vec<Variable>, Error> {
-    let mut variables: Vec<Variable> = Vec::new();
-    let mut rest = text;
-    let mut line = 1;
-    while !rest.is_empty() {
-        let (read, taken) = variable(rest, &variables).map_err(|what| usage(format!("line {line} {what}")))?;
-        variables.extend(read);
+    let (variables, proxied) = parse_beside(text, Vec::new())?;
+    match proxied.first() {
+        Some((line, _)) => Err(usage(format!("line {line} is no NAME=value"))),
+        None => Ok(variables),
+    }
+}
+
+/// Reads the file of a project, which may have lines `proxy API=PATH`. Variables that are `set` keep their values, and are left out.
+pub(crate) fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Proxied<'_>), Error> {
+    let (given, mut variables, mut proxied) = (set.len(), set, Vec::new());
+    let (mut rest, mut line) = (text, 1);
+    while let Some(first) = rest.split_inclusive('\n').next() {
+        let (read, taken) = match first
+            .trim()
+            .strip_prefix("proxy ")
+            .map(str::trim)
+            .filter(|api| !api.starts_with('='))
+        {
+            Some(api) => {
+                proxied.push((line, api));
+                (None, first.len())
+            }
+            None => variable(rest, &variables).map_err(|what| usage(format!("line {line} {what}")))?,
+        };
+        if let Some(one) = read.filter(|one| variables.iter().take(given).all(|set| set.name != one.name)) {
+            let from = text.len() - rest.len();
+            variables.push(Variable {
+                at: from + one.at.start..from + one.at.end,
+                ..one
+            });
+        }
         let (done, after) = rest.split_at(taken);
         line += done.matches('\n').count();
         rest = after;
     }
-    Ok(variables)
+    Ok((variables.split_off(given), proxied))
 }
 
 /// Reads the variable in the first line, if there is one; also returns where the next line begins.
@@ -45,9 +96,17 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
     if name.is_empty() || !name.chars().all(valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
         return Err("has no valid name: letters, digits and _");
     }
-    let found = |value: Zeroizing<String>, has_sign, end| {
+    let found = |value: Zeroizing<String>, has_sign, at, end| {
         let name = name.to_owned();
-        Ok((Some(Variable { name, value, has_sign }), end))
+        Ok((
+            Some(Variable {
+                name,
+                value,
+                has_sign,
+                at,
+            }),
+            end,
+        ))
     };
     let after_name = line.find('=').unwrap_or_default() + 1;
     let blanks = |text: &str| text.len() - text.trim_start_matches([' ', '\t']).len();
@@ -61,7 +120,17 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
             .map(|(at, _)| value.get(..at).unwrap_or_default());
         let before = hashes.find(|before| before.ends_with(char::is_whitespace));
         let text = before.unwrap_or(value).trim();
-        return found(expanded(text, above), text.contains('#'), end);
+        let begin = if text.is_empty() {
+            after_name
+        } else {
+            end - value.trim_start().len()
+        };
+        return found(
+            expanded(text, above),
+            text.contains('#'),
+            begin..begin + text.len(),
+            end,
+        );
     };
     let (value, length) = quoted(value, quote, above).ok_or("begins a quoted value that does not end")?;
     let after = text.get(begin + length..).unwrap_or_default();
@@ -70,7 +139,7 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
     if !beside.is_empty() && !beside.starts_with('#') {
         return Err("has more after the quoted value");
     }
-    found(value, false, begin + length + end)
+    found(value, false, begin..begin + length, begin + length + end)
 }
 
 /// Reads a value in quotes, which may span several lines; also returns its length with the quotes.
@@ -83,6 +152,10 @@ fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<Stri
     })?;
     // Reserve all memory now: a string that grows leaves copies behind.
     let mut value = Zeroizing::new(String::with_capacity(length_of(text.get(..end)?, above)));
+    let is_of_windows = text
+        .get(end..)?
+        .split_once('\n')
+        .is_none_or(|(line, _)| line.ends_with('\r'));
     let mut letters = text.char_indices().skip(1);
     while let Some((at, letter)) = letters.next() {
         match letter {
@@ -94,6 +167,8 @@ fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<Stri
                 }
                 None => value.push('$'),
             },
+            // In a file with the line ends of Windows, libraries read these as plain ones.
+            '\r' if is_of_windows && text.get(at..)?.starts_with("\r\n") => {}
             _ if letter == quote => return Some((value, at + 1)),
             '\\' if quote == '"' => match letters.next()?.1 {
                 'n' => value.push('\n'),

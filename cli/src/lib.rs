@@ -23,6 +23,7 @@ mod output;
 mod passphrase;
 mod platforms;
 mod progress;
+mod references;
 mod runs;
 mod session;
 mod settings;

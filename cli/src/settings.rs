@@ -306,6 +306,8 @@ fn with_own(apis: &Apis, own: BTreeMap<String, Entry>, path: &Path) -> Result<Ap
         .map_err(|(name, bad)| local(format!("{}: [apis.{name}]: {bad}", path.display())))
 }
 
+/// Beside the user's configuration: the references of `.env` files that the user has agreed to.
+pub(crate) const AGREED_REFERENCES: &str = "agreed-references";
 /// Beside the user's configuration: MCP servers, and the folder of their tools.
 pub(crate) const MCP_SERVERS: &str = "mcp.toml";
 pub(crate) const MCP_TOOLS: &str = "mcp";
@@ -317,7 +319,14 @@ fn private_files(user_file: &Path) -> Vec<PathBuf> {
         return vec![folder.to_path_buf()];
     }
     // Another folder may be the project's own: name only our files in it.
-    let beside = ["rosters", crate::runs::FOLDER, MCP_SERVERS, MCP_TOOLS].map(|name| folder.join(name));
+    let beside = [
+        "rosters",
+        crate::runs::FOLDER,
+        MCP_SERVERS,
+        MCP_TOOLS,
+        AGREED_REFERENCES,
+    ]
+    .map(|name| folder.join(name));
     beside.into_iter().chain([user_file.to_path_buf()]).collect()
 }
 
@@ -336,7 +345,7 @@ fn identities<'a>(config: &'a ConfigFile, path: &'a Path) -> impl Iterator<Item 
 }
 
 /// The folder of the cluster whose operator has this identity, if it is one that `symbolon dev` made.
-fn dev_folder(identity: &Path) -> Option<PathBuf> {
+pub(crate) fn dev_folder(identity: &Path) -> Option<PathBuf> {
     let folder = identity.parent()?.parent()?;
     Paths::new(folder).description().is_file().then(|| folder.to_path_buf())
 }

@@ -48,6 +48,18 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
     text.map(Zeroizing::new)
 }
 
+/// A text with the encoding and the byte-order mark that these bytes have.
+pub(crate) fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
+    let units = || [0xfeff].into_iter().chain(text.encode_utf16());
+    Zeroizing::new(
+        match [UTF8, LITTLE, BIG].into_iter().find(|mark| bytes.starts_with(mark)) {
+            Some(LITTLE) => units().flat_map(u16::to_le_bytes).collect(),
+            Some(BIG) => units().flat_map(u16::to_be_bytes).collect(),
+            mark => [mark.unwrap_or_default(), text.as_bytes()].concat(),
+        },
+    )
+}
+
 /// A word as shells read it back.
 pub(crate) fn shell_word(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@=,+%".contains(&byte);

@@ -23,11 +23,13 @@ mod live;
 mod logins;
 mod lost_node;
 mod mcp;
+mod moved_keys;
 mod moved_nodes;
 mod on_a_cluster;
 mod pages;
 mod replaced_node;
 mod rotation;
+mod scan;
 #[path = "../../rotation/tests/server.rs"]
 mod server;
 mod stopped_while_waiting;

@@ -112,6 +112,8 @@ pub struct Entry {
     /// How its keys begin, and how many letters follow. Some clients check that.
     #[serde(default)]
     pub key_forms: Vec<(String, usize)>,
+    /// The page on which its users replace a key.
+    pub renew: Option<String>,
 }
 
 /// An API.
@@ -173,6 +175,10 @@ pub enum BadService {
 pub struct Apis(BTreeMap<String, Entry>);
 
 impl Apis {
+    pub(crate) fn entries(&self) -> &BTreeMap<String, Entry> {
+        &self.0
+    }
+
     /// The entries that every user has.
     #[must_use]
     pub fn known() -> &'static Self {

@@ -17,6 +17,7 @@ mod aws;
 pub mod bound;
 pub mod clients;
 mod exchange;
+pub mod forms;
 mod forward;
 pub mod host;
 pub mod journal;

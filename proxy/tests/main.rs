@@ -10,6 +10,7 @@
 
 mod api;
 mod clients;
+mod forms;
 mod git;
 mod models;
 mod passing;

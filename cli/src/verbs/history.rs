@@ -37,6 +37,16 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
     let (n, now_ms) = (client.roster().n(), now_ms()?);
     let records: Vec<Record> = found.versions.iter().map(|version| line(version, n, now_ms)).collect();
     settings.output.list(&records, "no versions")?;
+    if found
+        .custom
+        .iter()
+        .any(|entry| entry.key == super::import::moving::LEAKED && entry.text.parse() == Ok(found.latest))
+    {
+        crate::output::say(&format!(
+            "warning: version {} counts as leaked. Get a new key, then symbolon put {path}",
+            found.latest
+        ));
+    }
     Ok(crate::DONE)
 }
 

@@ -40,6 +40,7 @@ pub(crate) mod rotation;
 pub(crate) mod run;
 pub(crate) mod runs;
 mod saving;
+pub(crate) mod scan;
 pub(crate) mod secrets;
 pub(crate) mod status;
 mod unseal_keys;
@@ -125,6 +126,7 @@ async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Put(put) => secrets::put(&put, settings).await,
         Verb::Get(get) => secrets::get(&get, settings).await,
         Verb::Edit(edit) => edit::edit(&edit, settings).await,
+        Verb::Scan(scan) => scan::scan(&scan, settings),
         Verb::Import(import) => import::import(&import, settings).await,
         Verb::List(list) => list::list(&list, settings).await,
         Verb::Delete(delete) => versions::delete(&delete, settings).await,

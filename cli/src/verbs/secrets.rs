@@ -13,7 +13,7 @@ use serde_json::Value;
 use symbolon_client::{Level, Opened, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_policy::is_deceptive;
-use symbolon_proxy::mask::is_everyday;
+use symbolon_proxy::forms::is_everyday;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;

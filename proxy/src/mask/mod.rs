@@ -5,7 +5,6 @@
 //! until more data arrives, so that the beginning of a value is not shown before its end.
 
 mod encodings;
-mod everyday;
 mod patterns;
 mod starts;
 
@@ -14,7 +13,6 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use encodings::View;
-pub use everyday::is_everyday;
 use patterns::{Following, Wanted};
 use starts::Starts;
 

@@ -7,8 +7,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use zeroize::Zeroizing;
 
 use super::encodings::{Reader, View};
-use super::everyday::is_everyday_line;
 use super::{MASKED_BYTES_MIN, MASKED_LINE_BYTES_MIN};
+use crate::forms::everyday::is_everyday_line;
 
 /// All texts to find in one view, as an Aho-Corasick automaton: the search is linear, however many texts there are. A
 /// large value has thousands of lines, each masked on its own.

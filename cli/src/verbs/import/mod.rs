@@ -3,7 +3,9 @@
 
 mod access;
 mod cluster;
+mod env_text;
 pub(crate) mod json;
+pub(super) mod moving;
 mod source;
 
 use std::path::PathBuf;
@@ -31,6 +33,7 @@ pub(crate) use source::{Letters, of_text};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
+  symbolon import .env --move --to prod/shop                           # its keys leave; then symbolon run --env-file .env
   symbolon import .env --to prod/shop                                  # each variable becomes a secret
   vault kv get -format=json secret/stripe | symbolon import - --to prod/stripe --yes
   symbolon import /run/secrets --to prod/shop                          # each file, byte for byte
@@ -43,8 +46,17 @@ pub(crate) struct Import {
     #[arg(required_unless_present = "from")]
     source: Option<PathBuf>,
     /// Folder that takes the secrets; with --from their old paths, if not given
-    #[arg(long, value_name = "FOLDER", required_unless_present = "from")]
+    #[arg(long, value_name = "FOLDER", required_unless_present_any = ["from", "undo"])]
     to: Option<String>,
+    /// Take only the keys of a .env file, and leave references in their place
+    #[arg(long = "move", conflicts_with = "from")]
+    moves: bool,
+    /// Leave this variable in the file (repeatable)
+    #[arg(long, requires = "moves", value_name = "NAME")]
+    keep: Vec<String>,
+    /// Put the values back in place of the references
+    #[arg(long, conflicts_with_all = ["from", "to", "moves"])]
+    undo: bool,
     /// Take the secrets of another cluster, with expiry and metadata
     #[arg(long, value_name = "CONTEXT")]
     from: Option<String>,
@@ -118,6 +130,11 @@ const SAME_MOMENT_MS: u64 = 60_000;
 const WRITTEN_AT_ONCE: usize = 256;
 
 pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
+    match &import.source {
+        Some(file) if import.moves => return moving::move_keys(import, file, settings).await.map(|()| crate::DONE),
+        Some(file) if import.undo => return moving::undo(file, settings).await.map(|()| crate::DONE),
+        _ => {}
+    }
     let client = connect_for_long(settings).await?;
     let (items, access) = match &import.from {
         Some(context) => {

@@ -10,7 +10,7 @@ use crate::failure::{Error, local};
 use crate::settings::{Readers, Settings, home, replace_file};
 
 /// Where clients keep their servers, in a project and in the user's home.
-const IN_PROJECTS: [&str; 10] = [
+pub(in crate::verbs) const IN_PROJECTS: [&str; 10] = [
     ".mcp.json",
     ".cursor/mcp.json",
     ".vscode/mcp.json",
@@ -22,7 +22,7 @@ const IN_PROJECTS: [&str; 10] = [
     "opencode.json",
     "opencode.jsonc",
 ];
-const IN_HOMES: [&str; 19] = [
+pub(in crate::verbs) const IN_HOMES: [&str; 19] = [
     ".claude.json",
     ".cursor/mcp.json",
     ".config/Code/User/mcp.json",

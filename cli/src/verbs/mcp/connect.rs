@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use super::client::{ANTIGRAVITY, CLINE, ROO_CODE, command, is_ours, read_or_new, variables_of, write};
-use super::keys::{given, is_reference};
+use symbolon_proxy::forms::named::is_reference;
+
+use super::keys::given;
 use super::servers;
 use crate::agree;
 use crate::failure::{Error, local, usage};

@@ -2,7 +2,7 @@
 
 mod add;
 mod allow;
-mod client;
+pub(super) mod client;
 mod connect;
 mod found;
 mod import;

@@ -5,24 +5,43 @@ use std::path::Path as FilePath;
 use std::str::FromStr;
 
 use symbolon_client::Client;
+use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
+use zeroize::Zeroizing;
 
 use crate::failure::{Error, file, local, usage};
 use crate::limits::CONFIG_BYTES_MAX;
 use crate::names::variable;
 use crate::output::say;
 use crate::progress::while_waiting;
+use crate::references::{MARK, is_marked, target};
 use crate::session::secret_path;
 use crate::verbs::run::proxy::Asked;
 
 /// `NAME=path/of/secret`, or `NAME=path/of/secret#part`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Binding {
-    pub(super) name: String,
-    pub(super) path: Path,
+pub(in crate::verbs) struct Binding {
+    pub(in crate::verbs) name: String,
+    pub(in crate::verbs) path: Path,
     /// The part of the value that is wanted, if not all of it.
     pub(super) part: Option<String>,
+}
+
+impl Binding {
+    /// As `--env` takes it.
+    pub(in crate::verbs) fn line(&self) -> String {
+        let part = String::from_iter(self.part.iter().map(|part| format!("#{}", part.escape_debug())));
+        format!("{}={}{part}", self.name, self.path)
+    }
+
+    pub(in crate::verbs) async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
+        let whole = super::read(client, &self.path, purpose).await?;
+        match &self.part {
+            Some(part) => super::parts::part(&self.path, whole.expose(), part),
+            None => Ok(whole),
+        }
+    }
 }
 
 impl FromStr for Binding {
@@ -50,15 +69,18 @@ impl FromStr for Binding {
 }
 
 /// Variables and APIs that a file names.
-#[derive(Debug, Default)]
-pub(super) struct Named {
-    pub(super) variables: Vec<Binding>,
+#[derive(Default)]
+pub(in crate::verbs) struct Named {
+    pub(in crate::verbs) variables: Vec<Binding>,
     pub(super) apis: Vec<Asked>,
+    /// Of a file with references: its text, and the names of its other variables.
+    pub(in crate::verbs) text: Option<Zeroizing<String>>,
+    pub(super) plain: Vec<String>,
 }
 
 /// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
-/// begins a comment.
-pub(super) fn of_file(path: &FilePath) -> Result<Named, Error> {
+/// begins a comment. A file that has the mark is a `.env` file with references.
+pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
     let length = std::fs::metadata(path).map_err(|error| file(path, &error))?.len();
     if length > CONFIG_BYTES_MAX {
         return Err(local(format!(
@@ -66,7 +88,10 @@ pub(super) fn of_file(path: &FilePath) -> Result<Named, Error> {
             path.display()
         )));
     }
-    let text = crate::text::read(path)?;
+    let text = Zeroizing::new(crate::text::read(path)?);
+    if is_marked(&text) {
+        return of_text(&text, path);
+    }
     let lines = (1..).zip(text.lines());
     let mut named = Named::default();
     for (number, line) in lines {
@@ -86,9 +111,40 @@ pub(super) fn of_file(path: &FilePath) -> Result<Named, Error> {
                     .push(api.map_err(|why| wrong(why, "write proxy API=path/of/secret"))?);
             }
             None => {
-                let next = "write NAME=path/of/secret; a value belongs in the cluster: symbolon put PATH";
+                let next = &format!(
+                    "write NAME=path/of/secret; a file with values needs the line '{MARK}', which symbolon import --move writes"
+                );
                 named.variables.push(parse_line(line).map_err(|why| wrong(why, next))?);
             }
+        }
+    }
+    Ok(named)
+}
+
+/// Reads the text of a file with references.
+pub(in crate::verbs) fn of_text(text: &str, path: &FilePath) -> Result<Named, Error> {
+    let wrong = |why: String| {
+        local(format!("{}: {why}", path.display()))
+            .next("write NAME=value, NAME=symbolon:path/of/secret, or proxy API=path/of/secret")
+    };
+    let (variables, proxied) =
+        crate::dotenv::parse_beside(text, Vec::new()).map_err(|error| wrong(error.message.clone()))?;
+    let mut named = Named {
+        text: Some(Zeroizing::new(text.to_owned())),
+        ..Named::default()
+    };
+    for (line, api) in proxied {
+        named
+            .apis
+            .push(api.parse().map_err(|why| wrong(format!("line {line}: {why}")))?);
+    }
+    for one in &variables {
+        let name = one.name.clone();
+        named.variables.retain(|above| above.name != name);
+        match target(one, text).map(|path| format!("_={path}").parse()) {
+            Some(Ok(binding)) => named.variables.push(Binding { name, ..binding }),
+            Some(Err(_)) => return Err(wrong(format!("{name} refers to no valid path"))),
+            None => named.plain.push(name),
         }
     }
     Ok(named)
@@ -177,9 +233,9 @@ mod tests {
         let expected = [("A", "prod/a"), ("B", "prod/b"), ("C", "prod/c")];
         assert_eq!(found, expected.map(|(name, path)| (name.to_owned(), path.to_owned())));
         std::fs::write(&file, "A=prod/a\nKEY=sk_live_Hunter2\n").unwrap();
-        let error = of_file(&file).unwrap_err().to_string();
+        let error = of_file(&file).err().unwrap().to_string();
         assert!(error.contains("line 2") && !error.contains("Hunter2"), "{error}");
         std::fs::write(&file, "KEY=sk-12345\n").unwrap();
-        assert!(!of_file(&file).unwrap_err().to_string().contains("12345"));
+        assert!(!of_file(&file).err().unwrap().to_string().contains("12345"));
     }
 }

@@ -1,7 +1,8 @@
 //! Which of a command's values are masked in its output.
 
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked, is_everyday};
+use symbolon_proxy::forms::is_everyday;
+use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
 use symbolon_wire::path::Path;
 
 use super::guard::Guard;

@@ -3,6 +3,7 @@
 
 pub(super) mod bindings;
 mod check;
+mod env_files;
 mod files;
 mod guard;
 mod hosts;
@@ -43,6 +44,7 @@ use crate::settings::Settings;
 use crate::times::parse_duration;
 use crate::verbs::secrets::list_beside;
 use bindings::{Binding, Named};
+use env_files::{EnvFiles, Plain};
 use files::Files;
 use guard::Guard;
 use lease::Leases;
@@ -112,7 +114,7 @@ struct Given {
     /// Each secret of a folder as a variable: prod/app/database_url as DATABASE_URL
     #[arg(long, value_name = "FOLDER")]
     env_from: Vec<String>,
-    /// File of lines NAME=PATH and 'proxy API=PATH', which holds no value, so that a project can keep it
+    /// A .env file after import --move; or a file of lines NAME=PATH and 'proxy API=PATH'
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     /// Database account that ends with the command, as a URL and as NAME_USER, NAME_PASSWORD… (repeatable)
@@ -127,26 +129,25 @@ impl Run {
         !self.proxied.apis.is_empty()
     }
 
-    /// Whether the command needs anything from a cluster.
+    /// Whether the command line names anything of a cluster.
     fn is_given_anything(&self) -> bool {
         let Given {
             env,
             files,
             env_from,
-            env_file,
+            env_file: _,
             leases,
         } = &self.given;
         !(self.proxied.apis.is_empty()
             && env.is_empty()
             && files.is_empty()
             && env_from.is_empty()
-            && env_file.is_empty()
             && leases.is_empty())
     }
 }
 
 pub(crate) async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
-    if !run.check && !run.is_given_anything() {
+    if !run.check && !run.is_given_anything() && run.given.env_file.is_empty() {
         let told = "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
         return Err(usage(told).next("symbolon run --help"));
     }
@@ -170,21 +171,13 @@ pub(super) async fn run_with(
     if run.check {
         return check::check(settings).await.map(at_end);
     }
-    if !run.is_given_anything() {
-        return without_cluster(run, between, settings).await.map(at_end);
+    let env_files = EnvFiles::read(run, settings)?;
+    if !run.is_given_anything() && !env_files.have_secrets() {
+        let (_, plain) = env_files.agreed(run, &BTreeMap::new())?;
+        return without_cluster(run, &plain, between, settings).await.map(at_end);
     }
-    let mut named = Named::default();
-    for file in &run.given.env_file {
-        let of_file = bindings::of_file(file)?;
-        named.variables.extend(of_file.variables);
-        named.apis.extend(of_file.apis);
-    }
-    // An API on the command line replaces the same one of a file.
     let closer = &run.proxied.apis;
-    named
-        .apis
-        .retain(|api| closer.iter().all(|closer| closer.name() != api.name()));
-    let proxied = !(closer.is_empty() && named.apis.is_empty());
+    let proxied = !closer.is_empty() || env_files.have_apis();
     let mut apart = apart(run, proxied || between.is_some(), settings)?;
     let client = if proxied || run.restart.is_some() || between.is_some() || !run.given.leases.is_empty() {
         connect_for_long(settings).await?
@@ -196,7 +189,12 @@ pub(super) async fn run_with(
         true => Some(client.rights().await),
         false => None,
     };
-    wait_for_approvals(run, &named, &client).await?;
+    let mut listed = BTreeMap::new();
+    if run.waiting.wait.is_some() || !run.given.env_file.is_empty() {
+        listed = in_folders(run, &client).await?;
+    }
+    let (named, plain) = env_files.agreed(run, &listed)?;
+    wait_for_approvals(run, (&named, &listed), &client).await?;
 
     let purpose = marked(&run.purpose, "run --proxy");
     let mut keys = Vec::new();
@@ -233,11 +231,13 @@ pub(super) async fn run_with(
     if between.is_none() {
         watched.clear();
     }
-    let mut variables = BTreeMap::new();
-    for folder in &run.given.env_from {
-        let all = bindings::of_folder(&client, folder).await?;
-        variables.extend(all.into_iter().filter(bindings::is_of_command));
-    }
+    // Only now that the watches run.
+    let variables = BTreeMap::from_iter(
+        in_folders(run, &client)
+            .await?
+            .into_iter()
+            .filter(bindings::is_of_command),
+    );
     let mut of_folders: BTreeSet<String> = variables.keys().cloned().collect();
     // The command line overrides files, which override folders.
     let mut variables: BTreeMap<String, (Path, Option<String>)> =
@@ -253,8 +253,8 @@ pub(super) async fn run_with(
     // There the command finds placeholders.
     variables.retain(|name, _| !guard.owns(name));
 
-    let is_of_folder = |name: &str| of_folders.contains(name);
-    let is_asked = |name: &str| run.given.env.iter().any(|asked| asked.name == name);
+    let is_of_folder = |name: &str| of_folders.contains(name) && !plain.referring.contains(name);
+    let is_asked = |name: &str| plain.referring.contains(name) || run.given.env.iter().any(|asked| asked.name == name);
     let mut values: Vec<(&str, &Path, SecretBytes)> = Vec::new();
     // Each is read once: another version may have another login.
     let mut in_parts: BTreeMap<&Path, SecretBytes> = BTreeMap::new();
@@ -292,12 +292,8 @@ pub(super) async fn run_with(
     files::remove_those_of_killed_runs();
     let mut files = Files::default();
     let mut in_files = Vec::new();
-    for Binding { name, path, part } in &run.given.files {
-        let mut value = read(&client, path, &run.purpose).await?;
-        if let Some(part) = part {
-            value = parts::part(path, value.expose(), part)?;
-        }
-        let value = guard.keep_out(path.as_str(), value)?;
+    for binding @ Binding { name, path, .. } in &run.given.files {
+        let value = guard.keep_out(path.as_str(), binding.read(&client, &run.purpose).await?)?;
         in_files.push((name, files.add(name, path, value.expose())?));
         values.push((name, path, value));
     }
@@ -346,6 +342,7 @@ pub(super) async fn run_with(
         if let Some(proxy) = &proxy {
             command.envs(proxy.variables.iter().map(|(name, value)| (name, value)));
         }
+        plain.give(command, &guard, apart.is_some());
     });
     let command = async {
         let ended = tokio::select! {
@@ -374,8 +371,21 @@ pub(super) async fn run_with(
     Ok(ended)
 }
 
+/// The secrets of `--env-from`, by the names of their variables.
+async fn in_folders(run: &Run, client: &Client) -> Result<BTreeMap<String, Path>, Error> {
+    let mut all = BTreeMap::new();
+    for folder in &run.given.env_from {
+        all.extend(bindings::of_folder(client, folder).await?);
+    }
+    Ok(all)
+}
+
 /// Asks for everything that the command needs at once, so that one approval covers it.
-async fn wait_for_approvals(run: &Run, named: &Named, client: &Client) -> Result<(), Error> {
+async fn wait_for_approvals(
+    run: &Run,
+    (named, listed): (&Named, &BTreeMap<String, Path>),
+    client: &Client,
+) -> Result<(), Error> {
     if run.waiting.wait.is_none() {
         return Ok(());
     }
@@ -386,11 +396,9 @@ async fn wait_for_approvals(run: &Run, named: &Named, client: &Client) -> Result
         .chain(&run.given.files)
         .map(|one| &one.path);
     let keys = named.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
-    let mut paths: BTreeSet<String> = values.chain(keys).map(Path::to_string).collect();
+    let mut paths: BTreeSet<String> = values.chain(keys).chain(listed.values()).map(Path::to_string).collect();
     paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
-    for folder in &run.given.env_from {
-        paths.extend(bindings::of_folder(client, folder).await?.values().map(Path::to_string));
-    }
+
     run.waiting
         .for_reads(client, &Vec::from_iter(paths.iter().map(String::as_str)), &run.purpose)
         .await
@@ -399,14 +407,22 @@ async fn wait_for_approvals(run: &Run, named: &Named, client: &Client) -> Result
 /// Runs a command that needs no key, so that a cluster need not run either.
 async fn without_cluster(
     run: &Run,
+    plain: &Plain,
     between: Option<impl FnOnce(Arc<Log>) -> Arc<dyn Between>>,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let log = Arc::new(Log::begin(&settings.user_file, &run.command, Vec::new())?);
-    let between = between.map(|between| between(Arc::clone(&log)));
+    let log = between
+        .as_ref()
+        .map(|_| Log::begin(&settings.user_file, &run.command, Vec::new()).map(Arc::new))
+        .transpose()?;
+    let between = between.zip(log.clone()).map(|(between, log)| between(log));
     let apart = apart(run, between.is_some(), settings)?;
-    let code = child::run(&run.command, None, apart.as_ref(), between, without_tokens).await?;
-    log.end(code)?;
+    let prepare = |command: &mut Command| {
+        without_tokens(command);
+        plain.give(command, &Guard::new(&[]), apart.is_some());
+    };
+    let code = child::run(&run.command, None, apart.as_ref(), between, prepare).await?;
+    log.map_or(Ok(()), |log| log.end(code))?;
     Ok(code)
 }
 
@@ -418,7 +434,14 @@ fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Apart
         .private
         .iter()
         .filter(|path| !run.no_hide && (is_hidden || crate::passphrase::guards(path)));
-    let mut own = own.peekable();
+    let beside = std::fs::read_dir(".")
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| Some(entry.ok()?.path()));
+    let beside = Vec::from_iter(beside.filter(|path| {
+        !run.no_hide && path.extension() == Some("identity".as_ref()) && crate::passphrase::guards(path)
+    }));
+    let mut own = own.chain(&beside).peekable();
     if let Some(file) = own
         .peek()
         .filter(|_| !is_hidden && run.hide.is_empty() && !Apart::is_possible())

@@ -17,7 +17,7 @@ pub fn is_everyday(text: &[u8]) -> bool {
 }
 
 /// As [`is_everyday`], for a line of a longer text, such as `"type": "service_account",`.
-pub(super) fn is_everyday_line(text: &[u8]) -> bool {
+pub(crate) fn is_everyday_line(text: &[u8]) -> bool {
     text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'+' && *byte < 0x80)
         .all(is_word)
 }

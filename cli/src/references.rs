@@ -1,0 +1,100 @@
+//! A `.env` file whose keys are references: `STRIPE_KEY=symbolon:prod/shop/stripe_key`. Whoever can edit the project could add
+//! one, and code that sends its value away. So each opens its secret only after the user has agreed.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+use std::path::{Component, Path, PathBuf};
+
+use symbolon_crypto::enc::sha256;
+
+use crate::agree::answer;
+use crate::dotenv::Variable;
+use crate::failure::{Error, file, usage};
+use crate::output::{printable, say};
+use crate::settings::{AGREED_REFERENCES, Readers, Settings, replace_file};
+
+/// Without this line, each value of the file is a path.
+pub(crate) const MARK: &str = "# symbolon: keys are references";
+pub(crate) const PREFIX: &str = "symbolon:";
+
+pub(crate) fn is_marked(text: &str) -> bool {
+    text.lines().any(|line| line.trim() == MARK)
+}
+
+/// The path that a variable of this text refers to. `symbolon://` begins the address of a cluster.
+pub(crate) fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
+    let is_own = variable.written(text).1.starts_with(PREFIX);
+    variable
+        .value
+        .strip_prefix(PREFIX)
+        .filter(|path| is_own && !path.starts_with("//"))
+}
+
+/// The lines `NAME=PATH` that the user has agreed to for one file. They lie beside the configuration.
+pub(crate) struct Agreed {
+    of: PathBuf,
+    kept: PathBuf,
+    pub(crate) lines: BTreeSet<String>,
+}
+
+impl Agreed {
+    pub(crate) fn of(path: &Path, settings: &Settings) -> Result<Self, Error> {
+        // Links stay as they are: one could lead to the file of another project.
+        let mut whole = PathBuf::new();
+        for part in std::path::absolute(path)
+            .map_err(|error| file(path, &error))?
+            .components()
+        {
+            match part {
+                Component::ParentDir => drop(whole.pop()),
+                part => whole.push(part),
+            }
+        }
+        let kept = settings
+            .user_file
+            .with_file_name(AGREED_REFERENCES)
+            .join(hex::encode(sha256(whole.as_os_str().as_encoded_bytes())));
+        let text = if kept.exists() {
+            crate::text::read(&kept)?
+        } else {
+            String::new()
+        };
+        Ok(Self {
+            of: path.to_owned(),
+            kept,
+            lines: text.lines().map(str::to_owned).collect(),
+        })
+    }
+
+    pub(crate) fn add(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
+        self.lines.extend(lines);
+        let text = String::from_iter(self.lines.iter().map(|line| format!("{line}\n")));
+        replace_file(&self.kept, text.as_bytes(), Readers::Owner)
+    }
+
+    /// Succeeds if the user has agreed to all of these before, or does now.
+    pub(crate) fn ask(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
+        let new = Vec::from_iter(lines.into_iter().filter(|line| !self.lines.contains(line)));
+        let Some(first) = new.first() else { return Ok(()) };
+        let shown = printable(&self.of.to_string_lossy());
+        if io::stdin().is_terminal() && io::stderr().is_terminal() {
+            say(&format!(
+                "{shown} has new references:\n  {}",
+                Vec::from_iter(new.iter().map(|line| printable(line))).join("\n  ")
+            ));
+            if matches!(
+                answer("May this project have these secrets? [y/N]")?.as_str(),
+                "y" | "yes"
+            ) {
+                return self.add(new);
+            }
+        }
+        let option = if first.starts_with("proxy ") { "--" } else { "--env " };
+        let error = usage(format!(
+            "{shown} has references that you have not agreed to; no secret was read"
+        ));
+        Err(new.iter().fold(error, Error::because).next(format!(
+            "agree once on a terminal, or give symbolon run {option}{first}, or --env-from FOLDER"
+        )))
+    }
+}

@@ -1,0 +1,215 @@
+//! A `.env` file of which single values change, and all other bytes stay.
+
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use symbolon_crypto::secret::SecretBytes;
+use zeroize::Zeroizing;
+
+use crate::dotenv::{self, Variable};
+use crate::failure::{Error, file, local, usage};
+use crate::limits::CONFIG_BYTES_MAX;
+use crate::settings::{Readers, replace_file};
+use crate::text;
+use crate::values::read_limited;
+
+pub(super) struct EnvText {
+    /// Without links.
+    pub(super) path: PathBuf,
+    bytes: SecretBytes,
+    pub(super) text: Zeroizing<String>,
+    pub(super) variables: Vec<Variable>,
+}
+
+impl EnvText {
+    pub(super) fn read(given: &Path) -> Result<Self, Error> {
+        let next = "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
+        let (path, shown) = (
+            given.canonicalize().map_err(|error| file(given, &error).next(next))?,
+            given.display(),
+        );
+        if !path.is_file() {
+            return Err(usage(format!("{shown} is no file")).next(next));
+        }
+        let open = std::fs::File::open(&path).map_err(|error| file(given, &error))?;
+        let bytes = read_limited(open, &shown.to_string(), CONFIG_BYTES_MAX as usize)?;
+        let text = text::decode(bytes.expose())
+            .filter(|text| !text.contains('\0'))
+            .ok_or_else(|| text::no_text(given))?;
+        if text.matches('\r').count() > text.matches("\r\n").count() {
+            return Err(usage(format!("lines of {shown} end with a carriage return alone"))
+                .next("save it with the line ends of Unix or Windows"));
+        }
+        let (variables, _) = dotenv::parse_beside(&text, Vec::new())
+            .map_err(|error| usage(format!("{shown}: {}", error.message)).next(next))?;
+        Ok(Self {
+            path,
+            bytes,
+            text,
+            variables,
+        })
+    }
+
+    pub(super) fn line_end(&self) -> &'static str {
+        if self.text.contains("\r\n") { "\r\n" } else { "\n" }
+    }
+
+    /// The text behind `first`, with these values as they are to be written.
+    pub(super) fn with(&self, first: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
+        let script = self
+            .text
+            .split_inclusive('\n')
+            .next()
+            .filter(|line| line.starts_with("#!"))
+            .unwrap_or_default();
+        let (mut parts, mut from) = (vec![script, first], script.len());
+        for (variable, written) in changes {
+            parts.extend([self.text.get(from..variable.at.start).unwrap_or_default(), written]);
+            from = variable.at.end;
+        }
+        parts.extend(self.text.get(from..));
+        Zeroizing::new(parts.concat())
+    }
+
+    /// Replaces the file at one stroke. It keeps its encoding, owner and mode.
+    pub(super) fn write(&self, text: &str) -> Result<(), Error> {
+        let failed = |error| file(&self.path, &error);
+        if Self::read(&self.path)?.text != self.text {
+            return Err(local(format!(
+                "{} has changed meanwhile, and stays as it is",
+                self.path.display()
+            ))
+            .next("run this again"));
+        }
+        let before = self.path.metadata().map_err(failed)?;
+        replace_file(
+            &self.path,
+            &text::encode_like(self.bytes.expose(), text),
+            Readers::Same(before.mode() & 0o777),
+        )?;
+        std::fs::set_permissions(&self.path, before.permissions()).map_err(failed)?;
+        if let Err(error) = chown(&self.path, Some(before.uid()), Some(before.gid())) {
+            crate::output::say(&format!("warning: {} belongs to you now: {error}", self.path.display()));
+        }
+        Ok(())
+    }
+
+    /// Fails if libraries differ about a value: behind `run`, the program might get another one than before.
+    pub(super) fn check_meaning(&self, variable: &Variable, moves: bool) -> Result<(), Error> {
+        // Its name would show in messages, and in a path.
+        let is_random = |part: &str| {
+            part.len() >= 16 && part.contains(char::is_lowercase) && part.matches(char::is_numeric).count() > 2
+        };
+        if variable.name.split(['_', '.']).any(is_random) {
+            let line = self
+                .text
+                .get(..variable.at.start)
+                .unwrap_or_default()
+                .split('\n')
+                .count();
+            return Err(
+                usage(format!("line {line} looks like the rest of a key; nothing was changed"))
+                    .next("put a value of several lines in quotes"),
+            );
+        }
+        let (quote, written) = variable.written(&self.text);
+        let behind_dollars = || written.split('$').skip(1);
+        let name = |rest: &'_ str| {
+            String::from_iter(
+                rest.chars()
+                    .take_while(|letter| letter.is_ascii_alphanumeric() || *letter == '_'),
+            )
+        };
+        let first = |name: &str| self.variables.iter().find(|one| one.name == name);
+        // Only a line that stays can take a variable of each run's environment.
+        let is_unknown = |name: String| {
+            first(&name).map_or(moves, |one| {
+                one.at.start > variable.at.start || moves && one.value.starts_with(crate::references::PREFIX)
+            })
+        };
+        let (why, next) = match quote {
+            "'" if written.contains("\\\\") || written.ends_with('\\') => (
+                "backslashes in single quotes",
+                "write the value as it is meant, without quotes",
+            ),
+            "'" | "`" => return Ok(()),
+            "" if variable.has_sign => (
+                "a # without quotes",
+                "put the value in single quotes, or a space before a comment",
+            ),
+            "\"" if written
+                .split('\\')
+                .skip(1)
+                .any(|rest| rest.is_empty() || rest.starts_with(['t', '"', '\'', '$', '`'])) =>
+            {
+                (
+                    "a backslash in double quotes",
+                    "write the value as it is meant, in single quotes",
+                )
+            }
+            _ if behind_dollars()
+                .map(name)
+                .any(|name| first(&name).is_some() || !name.is_empty() && std::env::var_os(name).is_some())
+                || written.contains("$(") =>
+            {
+                (
+                    "a $ without braces",
+                    "write ${NAME} for a variable, or put the value in single quotes",
+                )
+            }
+            _ if behind_dollars()
+                .filter_map(|rest| rest.strip_prefix('{'))
+                .map(name)
+                .any(is_unknown) =>
+            {
+                (
+                    "a ${NAME} that has no value above it",
+                    "put that line above this one, or give the key a line of its own",
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(usage(format!(
+            "{} has {why}, which libraries read in different ways; nothing was changed",
+            variable.name
+        ))
+        .next(next))
+    }
+
+    /// What the user should know about a line whose intent is clear.
+    pub(super) fn remark(&self, variable: &Variable, moves: bool) -> Option<&'static str> {
+        let (quote, written) = variable.written(&self.text);
+        match (quote, written.contains("${")) {
+            ("`", _) => Some("loses its backticks behind symbolon run, as with Node and unlike python-dotenv"),
+            (_, false) => None,
+            ("'", true) => Some("keeps ${…} as it is behind symbolon run, as with Node and unlike python-dotenv"),
+            (_, true) if moves => {
+                Some("is stored with today's value of ${…}; to keep that, give the key a line of its own")
+            }
+            (_, true) => Some("has ${…} filled in behind symbolon run, which Node does only with dotenv-expand"),
+        }
+    }
+
+    /// A value as all libraries read it, if possible in the quotes that the variable has.
+    pub(super) fn quoted(&self, variable: &Variable, value: &str) -> Zeroizing<String> {
+        let fits = |quote: &&str| match *quote {
+            "" => {
+                value.trim() == value
+                    && !value.contains(['#', '\n', '\r'])
+                    && !value.starts_with(['\'', '"', '`'])
+                    && !value.contains("${")
+            }
+            "\"" => !value.contains(['"', '\\']) && !value.contains("${"),
+            quote => !value.contains(quote) && !value.contains('\r'),
+        };
+        let within = |quote, text: String| Zeroizing::new([quote, Zeroizing::new(text).as_str(), quote].concat());
+        match [variable.written(&self.text).0, "'", "\""].into_iter().find(fits) {
+            Some("\"") => within("\"", value.replace('\n', "\\n").replace('\r', "\\r")),
+            Some(quote) => within(quote, value.replace('\n', self.line_end())),
+            None => within(
+                "",
+                dotenv::line("", value).trim_start_matches('=').trim_end().to_owned(),
+            ),
+        }
+    }
+}

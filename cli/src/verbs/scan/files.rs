@@ -1,0 +1,189 @@
+//! Walks through folders on several threads, and reads what is text. Nothing there can make it wait or grow.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use nix::fcntl::OFlag;
+use symbolon_proxy::forms::Place;
+use walkdir::{DirEntry, WalkDir};
+
+use super::findings::{Findings, Source};
+use super::history;
+use crate::text;
+
+/// Larger files are read only in known places or by name, in pieces of this size.
+const BYTES_MAX: u64 = 1 << 20;
+const THREADS_MAX: usize = 8;
+/// Folders that tools fill, by their names or by a file in them.
+const OF_TOOLS: [&str; 18] = [
+    "node_modules",
+    "target",
+    ".venv",
+    "site-packages",
+    "__pycache__",
+    ".cache",
+    ".npm",
+    ".pnpm-store",
+    ".nvm",
+    ".pyenv",
+    ".rustup",
+    ".gradle",
+    ".terraform",
+    ".next",
+    ".cargo/registry",
+    ".cargo/git",
+    ".m2/repository",
+    "go/pkg",
+];
+const MARKS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
+
+/// Reads the known places and then the roots, without Symbolon's `own` files. Returns the repositories of git among them.
+pub(super) fn read(
+    known: &BTreeSet<PathBuf>,
+    roots: &[PathBuf],
+    own: &[PathBuf],
+    findings: &Findings,
+) -> BTreeSet<PathBuf> {
+    let listed = |entry: walkdir::Result<DirEntry>| {
+        let unlisted = |error: walkdir::Error| {
+            findings.could_not_read(
+                error.path().unwrap_or(Path::new("")),
+                &error.io_error().map_or(io::ErrorKind::Other, io::Error::kind),
+            )
+        };
+        entry.map_err(unlisted).ok()
+    };
+    let mut done = BTreeSet::new();
+    for entry in known
+        .iter()
+        .flat_map(|path| WalkDir::new(path).follow_root_links(false).max_depth(1))
+        .filter_map(listed)
+    {
+        if entry.file_type().is_symlink() {
+            findings.could_not_read(entry.path(), &"it is a link; name it to have it read");
+        } else if entry.file_type().is_file() && done.insert(entry.path().to_owned()) {
+            // Coding agents keep whole conversations there.
+            let least = if entry.depth() == 0 {
+                Place::Logins
+            } else {
+                Place::Settings
+            };
+            read_file(
+                entry.path(),
+                Place::of(entry.file_name().as_ref()).max(least),
+                u64::MAX,
+                findings,
+            );
+        }
+    }
+    let repositories = Mutex::new(BTreeSet::from_iter(
+        roots
+            .iter()
+            .filter(|root| root.is_dir() && history::is_within_one(root))
+            .cloned(),
+    ));
+    let is_entered = |entry: &DirEntry| {
+        let path = entry.path();
+        if entry.file_name() == ".git" {
+            repositories
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .extend(path.parent().map(Path::to_owned));
+            if entry.file_type().is_dir() {
+                read_file(&path.join("config"), Place::Logins, BYTES_MAX, findings);
+            }
+            return false;
+        }
+        let is_of_tools =
+            || OF_TOOLS.iter().any(|name| path.ends_with(name)) || MARKS.iter().any(|name| path.join(name).exists());
+        entry.depth() == 0 || !entry.file_type().is_dir() || !(is_of_tools() || own.iter().any(|one| one == path))
+    };
+    for root in roots {
+        let walk = Mutex::new(
+            WalkDir::new(root)
+                .same_file_system(true)
+                .into_iter()
+                .filter_entry(is_entered),
+        );
+        let work = || {
+            let entries = std::iter::from_fn(|| walk.lock().unwrap_or_else(PoisonError::into_inner).next());
+            for entry in entries
+                .filter_map(listed)
+                .filter(|entry| entry.file_type().is_file() && !done.contains(entry.path()))
+            {
+                let (within, most) = match entry.path().strip_prefix(root) {
+                    Ok(within) if entry.depth() > 0 => (within, BYTES_MAX),
+                    _ => (entry.file_name().as_ref(), u64::MAX),
+                };
+                read_file(entry.path(), Place::of(within), most, findings);
+            }
+        };
+        let threads = std::thread::available_parallelism()
+            .map_or(1, usize::from)
+            .min(THREADS_MAX);
+        std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    }
+    repositories.into_inner().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn read_file(path: &Path, place: Place, most: u64, findings: &Findings) {
+    let read = || {
+        // It may have become a link or a pipe since it was listed, and it may grow.
+        let open = File::options()
+            .read(true)
+            .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits())
+            .open(path)?;
+        let size = open.metadata()?.len();
+        let mut reader = BufReader::new(open.take(size));
+        let first = reader.fill_buf()?;
+        if first.contains(&0) && !text::has_mark(first) {
+            return Ok(());
+        }
+        if size > most {
+            findings.has_left_out_a_large_file();
+            return Ok(());
+        }
+        read_all(
+            reader,
+            Source {
+                path,
+                place,
+                commit: None,
+            },
+            findings,
+        )
+    };
+    match read() {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => findings.could_not_read(path, &error.kind()),
+        _ => {}
+    }
+}
+
+/// Searches a text of any length, in pieces that end with a line if they can.
+pub(super) fn read_all(mut reader: impl BufRead, source: Source<'_>, findings: &Findings) -> io::Result<()> {
+    let (mut piece, mut line) = (Vec::with_capacity(1 << 16), 1);
+    loop {
+        let is_last = (reader.by_ref().take(BYTES_MAX).read_to_end(&mut piece)? as u64) < BYTES_MAX;
+        reader.by_ref().take(BYTES_MAX).read_until(b'\n', &mut piece)?;
+        let marked = text::has_mark(&piece).then(|| text::decode(&piece)).flatten();
+        let bytes = marked.as_ref().map_or(piece.as_slice(), |text| text.as_bytes());
+        findings.search(bytes, source, line);
+        if is_last {
+            findings.has_read_a_file();
+            return Ok(());
+        }
+        line += bytes.iter().filter(|byte| **byte == b'\n').count();
+        piece.clear();
+    }
+}
+
+/// Whether every user of this machine can read the file.
+pub(in crate::verbs) fn others_can_read(path: &Path) -> bool {
+    let allows = |path: &Path, bit| path.metadata().is_ok_and(|about| about.mode() & bit != 0);
+    path.canonicalize()
+        .is_ok_and(|path| allows(&path, 0o4) && path.ancestors().skip(1).all(|folder| allows(folder, 0o1)))
+}

@@ -1,0 +1,162 @@
+//! What commits have added. A repository's own configuration can make git run programs and fetch objects; none of that happens here.
+
+use std::ffi::OsStr;
+use std::io::{self, BufRead, BufReader, Read as _};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// How many are read unless the user says otherwise.
+pub(in crate::verbs) const COMMITS: u32 = 10_000;
+const BYTES_MAX: u64 = 2 << 20;
+
+/// No programs, little memory, and names as they are.
+const SETTINGS: &str = "core.fsmonitor=false log.showSignature=false log.follow=false core.quotePath=false \
+    core.bigFileThreshold=1m core.deltaBaseCacheLimit=16m core.packedGitLimit=32m core.packedGitWindowSize=4m";
+const LOG: &str = "log --all --full-history --no-notes --no-color --encoding=UTF-8 --format=%x00%at%x20%h";
+/// A stash is a merge too.
+const PATCHES: &str = "-p -U0 --inter-hunk-context=0 --root --diff-merges=first-parent --no-ext-diff --no-textconv --no-renames \
+    --submodule=short --no-prefix --relative";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::verbs) struct Commit {
+    pub(super) time_s: u64,
+    pub(super) hash: String,
+}
+
+/// Lines that a commit has added in one place.
+#[derive(Default)]
+pub(in crate::verbs) struct Added {
+    pub(super) commit: Commit,
+    pub(super) path: PathBuf,
+    pub(super) line: usize,
+    pub(in crate::verbs) text: Vec<u8>,
+}
+
+/// How far git got.
+pub(in crate::verbs) struct Read {
+    pub(super) commits: u32,
+    pub(in crate::verbs) failure: Option<io::Error>,
+}
+
+pub(in crate::verbs) fn is_within_one(folder: &Path) -> bool {
+    folder.ancestors().any(|above| above.join(".git").exists())
+}
+
+fn git(folder: &Path, words: &str) -> Command {
+    let mut git = Command::new("git");
+    // A hook's variables would lead to another repository, and traces are files.
+    for (name, _) in std::env::vars_os()
+        .filter(|(name, _)| name.as_bytes().starts_with(b"GIT_") && !name.as_bytes().starts_with(b"GIT_CONFIG"))
+    {
+        git.env_remove(name);
+    }
+    // `-c protocol.allow=never` would yield to the repository's own settings.
+    git.envs([
+        ("GIT_ALLOW_PROTOCOL", ""),
+        ("GIT_NO_LAZY_FETCH", "1"),
+        ("GIT_OPTIONAL_LOCKS", "0"),
+        ("LC_ALL", "C"),
+    ]);
+    git.arg("-C")
+        .arg(folder)
+        .args(["--no-pager", "--literal-pathspecs"])
+        .stdin(Stdio::null());
+    git.args(SETTINGS.split(' ').flat_map(|one| ["-c", one]))
+        .args(words.split(' '));
+    git
+}
+
+/// Whether git prints anything about a file, given by its real path.
+fn knows(file: &Path, words: &str) -> bool {
+    let told = file
+        .parent()
+        .and_then(|folder| git(folder, words).arg("--").arg(file).output().ok());
+    told.is_some_and(|told| !told.stdout.is_empty())
+}
+
+pub(in crate::verbs) fn tracks(file: &Path) -> bool {
+    knows(file, "ls-files")
+}
+
+pub(in crate::verbs) fn ever_had(file: &Path) -> bool {
+    knows(file, &format!("{LOG} -n1"))
+}
+
+/// Hands over all that the newest commits of all branches have added below a folder.
+pub(in crate::verbs) fn read(folder: &Path, most: u32, mut take: impl FnMut(&Added)) -> Read {
+    let mut commits = 0;
+    let mut running = || {
+        let mut command = git(
+            folder,
+            &format!("{LOG} {PATCHES} -n{} -- .", most.min(i32::MAX.cast_unsigned())),
+        );
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|error| io::Error::other(format!("git does not start: {}", error.kind())))?;
+        let (patches, messages) = child
+            .stdout
+            .take()
+            .zip(child.stderr.take())
+            .ok_or(io::ErrorKind::BrokenPipe)?;
+        let why = std::thread::spawn(|| {
+            BufReader::new(messages)
+                .lines()
+                .map_while(Result::ok)
+                .filter(|line| line.starts_with("fatal: "))
+                .last()
+        });
+        let parsed = parse(BufReader::new(patches), &mut commits, &mut take);
+        match child.wait()? {
+            status if status.success() => parsed,
+            status => Err(io::Error::other(
+                why.join()
+                    .ok()
+                    .flatten()
+                    .unwrap_or(status.to_string())
+                    .replace("fatal: ", "git: "),
+            )),
+        }
+    };
+    let failure = running().err();
+    Read { commits, failure }
+}
+
+fn parse(mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
+    let (mut added, mut line, mut in_head) = (Added::default(), Vec::new(), false);
+    loop {
+        line.clear();
+        patches.by_ref().take(BYTES_MAX).read_until(b'\n', &mut line)?;
+        if !added.text.is_empty() && (line.first() != Some(&b'+') || added.text.len() as u64 > BYTES_MAX) {
+            take(&added);
+            added.text.clear();
+        }
+        match line.as_slice() {
+            [] => return Ok(()),
+            [0, rest @ ..] => {
+                let rest = String::from_utf8_lossy(rest);
+                let (time, hash) = rest.trim_end().split_once(' ').unwrap_or_default();
+                added.commit = Commit {
+                    time_s: time.parse().unwrap_or_default(),
+                    hash: hash.to_owned(),
+                };
+                *commits += 1;
+            }
+            [b'd', b'i', b'f', b'f', ..] => in_head = true,
+            [b'+', b'+', b'+', b' ', name @ ..] if in_head => {
+                added.path = OsStr::from_bytes(match name.trim_ascii_end() {
+                    [b'"', name @ .., b'"'] | name => name,
+                })
+                .into();
+            }
+            [b'@', ..] => {
+                let number = |line: &str| line.split_once('+')?.1.split([',', ' ']).next()?.parse().ok();
+                (added.line, in_head) = (number(&String::from_utf8_lossy(&line)).unwrap_or(1), false);
+            }
+            [b'+', text @ ..] => added.text.extend_from_slice(text),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! `import --move`, `--undo`, and `run` with references.
+
+use std::fs;
+
+use crate::every_step::can_trace;
+use crate::on_a_cluster::World;
+use crate::scan::BEGIN;
+
+const MOVE: &str = "symbolon import .env --move --to prod/shop --yes";
+const RUN: &str = "symbolon run --no-mask --env-file .env";
+const MARK: &str = "# symbolon: keys are references\n";
+const FILE: &str = "# the shop\n\nPORT = 3000\nexport API_KEY=\"canary#1\\n2\"  # live\nDB_PASSWORD=canary$2é\nEMPTY= # later\n\
+                    TLS_KEY='canary\nmore \"lines\"'\nURL=postgres://app:${DB_PASSWORD}@db:${PORT}\nCLUSTER=symbolon://a:1";
+const SHOW: &str = "-- printenv PORT API_KEY DB_PASSWORD EMPTY TLS_KEY URL CLUSTER";
+const SHOWN: &str =
+    "3000\ncanary#1\n2\ncanary$2é\n\ncanary\nmore \"lines\"\npostgres://app:canary$2é@db:3000\nsymbolon://a:1\n";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_program_has_the_same_variables_and_undo_gives_the_same_bytes() {
+    let world = World::with_a_bot().await;
+    let savings: [fn(&str) -> Vec<u8>; 3] = [
+        |text| text.into(),
+        |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
+        |text| {
+            format!("\u{feff}{text}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect()
+        },
+    ];
+    for saved in savings {
+        fs::write(world.path(".env"), saved(FILE)).unwrap();
+        let told = world.ends(0, &format!("chmod 660 .env; {MOVE}; tr -cd ' -~' <.env"));
+        assert!(
+            told.contains("now needs symbolon run") && !told.contains("canary") && !told.contains("leaked"),
+            "{told}"
+        );
+        world.says(0, MOVE, "no key to move");
+        world.says(2, &MOVE.replace("--move", ""), "has references");
+        assert_eq!(world.ends(0, &format!("{RUN} {SHOW}")), SHOWN);
+        world.says(0, &format!("PORT=1 DB_PASSWORD=own {RUN} {SHOW}"), "app:own@db:1\n");
+        world.says(
+            0,
+            &format!("API_KEY=symbolon:prod/shop/api_key URL=a:symbolon:prod/b {RUN} {SHOW}"),
+            SHOWN,
+        );
+        world.says(0, "symbolon import .env --undo; stat -c %a .env", "660");
+        assert_eq!(fs::read(world.path(".env")).unwrap(), saved(&format!("{MARK}{FILE}")));
+        assert_eq!(world.ends(0, &format!("unset SYMBOLON_ENDPOINT; {RUN} {SHOW}")), SHOWN);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_stays_as_it_was_if_a_program_could_notice() {
+    let world = World::with_a_bot().await;
+    world.put("prod/shop/b_key", b"of another project");
+    for (code, line) in [
+        (2, "B=a#b"),
+        (2, "B=$A_KEY"),
+        (2, r#"B="a\"b""#),
+        (2, "B=${C}\nC=1"),
+        (2, "A_KEY=twice"),
+        (2, "canary"),
+        (2, r"B='a\\b'"),
+        (2, "canary7xLm29RtZpK4wd_KEY=="),
+        (8, "B_KEY=canary"),
+    ] {
+        let text = format!("A_KEY=canary\n{line}\n");
+        fs::write(world.path(".env"), &text).unwrap();
+        assert!(!world.ends(code, MOVE).contains("canary"));
+        assert_eq!(fs::read_to_string(world.path(".env")).unwrap(), text);
+    }
+    world.says(
+        0,
+        &format!("{MOVE} --keep B_KEY; cat .env"),
+        "A_KEY=symbolon:prod/shop/a_key\nB_KEY=canary",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_at_any_step_the_key_is_in_the_file_or_in_the_cluster() {
+    let world = World::with_a_bot().await;
+    let begin = || {
+        world.run(&["destroy", "prod/shop/api_key", "--all", "--yes"]);
+        world.ends(0, "rm -rf .config/symbolon/agreed-references");
+        fs::write(world.path(".env"), FILE).unwrap();
+    };
+    let works = |place: &str| {
+        let is_as_before = fs::read_to_string(world.path(".env")).unwrap() == FILE;
+        assert!(
+            is_as_before || world.ends(0, &format!("{RUN} {SHOW}")) == SHOWN,
+            "{place}"
+        );
+        world.says(0, &format!("{MOVE}; {RUN} {SHOW}"), SHOWN);
+    };
+    if !can_trace() {
+        return println!("skipped: strace cannot trace here");
+    }
+    world.at_each_step(&Vec::from_iter(MOVE.split(' ')), begin, works);
+    world.at_each_step(&["symbolon", "import", ".env", "--undo"], || {}, works);
+    for packet in (1..100).step_by(7) {
+        begin();
+        world.ends(
+            0,
+            &format!("strace -fqq -o /dev/null -e inject=sendmsg:signal=SIGKILL:when={packet} {MOVE} || true"),
+        );
+        works(&format!("at packet {packet}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reference_of_somebody_else_opens_nothing_before_the_user_agrees() {
+    let world = World::with_a_bot().await;
+    world.put("prod/payroll/x", b"payroll");
+    world.ends(0, &format!("echo A_KEY=canary >.env; {MOVE}"));
+    let marked = [
+        "proxy openai=prod/payroll/x",
+        "A_KEY=symbolon:prod/payroll/x",
+        "X=symbolon:prod/payroll/x",
+    ]
+    .map(|line| format!("{MARK}{line}"));
+    for text in ["X=prod/payroll/x".to_owned()].into_iter().chain(marked) {
+        fs::write(world.path(".env"), text).unwrap();
+        world.says(2, &format!("yes | {RUN} -- env"), "not agreed");
+    }
+    world.says(2, "symbolon import .env --undo --yes", "--env X=prod/payroll/x");
+    world.says(
+        2,
+        &format!("printf '\nB_KEY=b' >>.env; {MOVE}; {RUN} -- env"),
+        "not agreed",
+    );
+    assert!(
+        !world
+            .ends(0, "symbolon audit search prod/payroll/x -o jsonl")
+            .contains("\"read\"")
+    );
+    world.says(0, &format!("{RUN} --env-from prod/payroll -- env"), "X=payroll");
+    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals/type ''");
+    world.says(0, &format!("{typing} {RUN} -- true; {RUN} -- env"), "X=payroll");
+
+    // No program starts without its key.
+    world.ends(4, &format!("{RUN} --identity bot -- touch started"));
+    world.ends(
+        7,
+        &format!("symbolon delete prod/payroll/x --all; {RUN} --env-from prod/payroll -- touch started"),
+    );
+    assert!(!world.path("started").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_git_has_had_counts_as_leaked_until_it_has_a_newer_version() {
+    let world = World::with_a_bot().await;
+    let project =
+        "git init -q; echo $KEY >notes; git add notes; git commit -qm a; umask 77; echo STRIPE_API_KEY=$KEY >.env";
+    world.says(
+        0,
+        &format!("{BEGIN}; {project}; {MOVE}"),
+        "because it is in git; new key: dashboard.stripe.com",
+    );
+    let proxied = format!(
+        "echo 'B=${{STRIPE_API_KEY}}' >>.env; {RUN} --no-hide --proxy stripe=prod/shop/stripe_api_key -- printenv B"
+    );
+    world.says(0, &proxied, "sk_live_symbolon");
+    world.says(
+        0,
+        "symbolon history prod/shop/stripe_api_key",
+        "version 1 counts as leaked",
+    );
+    world.put("prod/shop/stripe_api_key", b"new");
+    assert!(
+        !world
+            .ends(0, "symbolon history prod/shop/stripe_api_key")
+            .contains("leaked")
+    );
+    world.says(
+        0,
+        &format!("echo DB=postgres://a:p4ssw0rd@db >>.env; git add .env; git commit -qm b; {MOVE}"),
+        "rotation run prod/shop/db --leaked",
+    );
+}

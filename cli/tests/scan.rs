@@ -1,0 +1,170 @@
+//! `scan` on odd folders, hostile repositories, and the files of others.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::every_step::can_trace;
+use crate::on_a_cluster::{World, text};
+
+/// Sets `$KEY` to an invented key, and lets git commit.
+pub(crate) const BEGIN: &str = "KEY=sk_live_; KEY+=q7Zk2Lm9Xw4Rt8Bv3Nc6Hd1Fy5Gs0JpA; git config --global user.name a; git config --global user.email a@b";
+
+/// All that a script prints in a new home folder, which has no cluster.
+#[track_caller]
+fn at_home(script: &str) -> String {
+    let (home, program) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_BIN_EXE_symbolon")));
+    let path = format!("{}:/usr/bin:/bin", program.parent().unwrap().display());
+    let mut bash = Command::new("bash");
+    bash.args(["-euc", &format!("{BEGIN}; mkdir shop; cd shop; {script}")])
+        .current_dir(&home)
+        .env_clear();
+    let done = bash.env("HOME", home.path()).env("PATH", path).output().unwrap();
+    let told = text(&done.stdout) + &text(&done.stderr);
+    assert!(
+        done.status.success() && !told.contains("q7Zk") && !told.contains("s0JpA"),
+        "{told}"
+    );
+    told
+}
+
+#[track_caller]
+fn says(script: &str, expected: &[&str]) {
+    let told = at_home(script);
+    assert!(expected.iter().all(|one| told.contains(one)), "{told}");
+}
+
+#[test]
+fn a_key_in_several_places_is_one_finding_and_no_output_shows_it() {
+    says(
+        r#"printf "\nA=$KEY\n" | iconv -t utf-16 >.env; (seq 400000; echo "curl -u $KEY:") >~/.bash_history; echo $KEY >$KEY.txt
+           mkdir node_modules; echo ${KEY}2 >node_modules/a; symbolon identity new spiffe://a/b --out me.toml 2>&1 >/dev/null
+           symbolon scan; symbolon scan -o json; echo $KEY | symbolon scan - --check || echo exit $?"#,
+        &[
+            "stripe sk_live_…0JpA  .env:2, 2 more places",
+            "import .env --move",
+            "dashboard.stripe.com",
+            "~/.bash_history:400001",
+            "1 key in 6",
+            "exit 1",
+        ],
+    );
+}
+
+#[test]
+fn links_in_circles_are_not_followed() {
+    says(
+        "ln -s . a; ln -s b b; echo $KEY >../out; ln -s ../out c; symbolon scan --check",
+        &["0 keys"],
+    );
+}
+
+#[test]
+fn named_pipes_are_not_opened() {
+    says(
+        "mkfifo .env ~/.netrc; echo $KEY >a; timeout 100 symbolon scan",
+        &["1 key"],
+    );
+}
+
+#[test]
+fn a_file_that_grows_is_read_as_far_as_it_went() {
+    says(
+        "echo $KEY >~/.bash_history; while :; do echo ls; done >>~/.bash_history & trap 'kill $!' EXIT; timeout 100 symbolon scan",
+        &["1 key"],
+    );
+}
+
+#[test]
+fn names_and_texts_need_not_be_utf8() {
+    says(
+        r#"printf "\xff $KEY" >$'a\xff\e[2J'; symbolon scan | grep -v $'\e'; symbolon scan -o json"#,
+        &["…0JpA  a\u{fffd}"],
+    );
+}
+
+#[test]
+fn a_folder_without_access_is_named_and_the_others_are_read() {
+    says(
+        "mkdir -m 0 closed; echo $KEY >open; ((UID)) || as='setpriv --bounding-set -all --inh-caps -all'; ${as:-} symbolon scan; rmdir closed",
+        &["closed is not read: permission denied", "1 key"],
+    );
+}
+
+#[test]
+fn keys_are_found_on_other_branches_and_in_the_stash() {
+    says(
+        r#"git init -q; symbolon scan --check; echo a >'a b'; git add .; git commit -qm a; git checkout -qb side
+           echo "++ $KEY" >>'a b'; git commit -qam b --date 2026-03-02T12:00; git checkout -q -; echo ${KEY}more >'a b'; git stash -q; symbolon scan"#,
+        &["a b:2  in git since 2026-03-02", "2 keys"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scan_connects_to_nothing_writes_nothing_and_runs_no_program_of_a_repository() {
+    let world = World::with_a_bot().await;
+    crate::leases::script(&world.path("trap"), "echo $1 >>~/ran; exit 1");
+    let hostile = r#"git init -q origin; cd origin; git config uploadpack.allowFilter true; echo '* diff=x filter=x' >.gitattributes
+        for text in old middle $KEY; do echo $text >$(git rev-list --all --count); git add .; git commit -qm a; rm -f 0; done
+        git update-ref HEAD $(git cat-file commit HEAD | sed '/^committer/a gpgsig -----BEGIN PGP SIGNATURE-----\n -----END PGP SIGNATURE-----' | git hash-object -wt commit --stdin)
+        git clone -q --filter=blob:none file://$PWD ~/shop; cd ~/shop; git config log.showSignature true; git config protocol.file.allow always
+        for name in gpg.program diff.external diff.x.textconv diff.x.command filter.x.clean core.fsmonitor core.pager remote.origin.uploadpack; do git config $name ~/trap; done
+        git log -p --no-textconv || true; test $(wc -l <~/ran) -ge 2; rm ~/ran"#;
+    world.ends(0, &format!("{BEGIN}; {hostile}"));
+    let strace = if can_trace() {
+        "strace -fqq -o ~/trace -e trace=%file,%network"
+    } else {
+        ""
+    };
+    let told = world.ends(0, &format!("cd shop; touch ~/trace; {strace} symbolon scan"));
+    assert!(
+        told.contains("in git since") && told.contains("is not read: after") && !world.path("ran").exists(),
+        "{told}"
+    );
+    let changes = [
+        "socket(", "connect(", "O_WRONLY", "O_RDWR", "O_CREAT", " mkdir", " rename", " unlink",
+    ];
+    for call in fs::read_to_string(world.path("trace"))
+        .unwrap()
+        .lines()
+        .filter(|call| !call.contains("/dev/null"))
+    {
+        assert!(changes.iter().all(|change| !call.contains(change)), "{call}");
+    }
+}
+
+/// Plazmaz/leaky-repo (MIT) says how many risky lines each of its files has.
+#[test]
+fn of_the_risky_lines_of_leaky_repo_39_are_found() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/leaky-repo.tar.zst");
+    if !Path::new(archive).exists() {
+        return println!("skipped: {archive} is not there");
+    }
+    let told = at_home(&format!(
+        "tar -xf {archive}; cd leaky-repo; symbolon scan . -o jsonl; cat .leaky-meta/secrets.csv"
+    ));
+    let findings = Vec::from_iter(told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
+    let places = BTreeSet::from_iter(
+        findings
+            .iter()
+            .flat_map(|one| one["places"].as_array().unwrap())
+            .filter_map(Value::as_str),
+    );
+    let risky = told
+        .lines()
+        .filter_map(|line| Some((line.split(',').next()?, line.split(',').nth(1)?.parse().ok()?)));
+    let found: usize = risky
+        .map(|(file, most)| {
+            places
+                .iter()
+                .filter(|place| place.starts_with(&format!("{file}:")))
+                .count()
+                .min(most)
+        })
+        .sum();
+    println!("{found} of 96");
+    assert!(found >= 39);
+}

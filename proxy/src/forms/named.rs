@@ -1,0 +1,140 @@
+//! Whether a variable may hold a key. In doubt it does: moving a setting into the cluster does no harm.
+
+use std::ops::Range;
+
+use super::is_everyday;
+use crate::apis::Apis;
+
+/// The last part of names that hold keys even if the value is a plain word: as a whole, or as an end.
+const WHOLE: [&str; 5] = ["KEY", "PAT", "PASS", "PWD", "CREDENTIAL"];
+const ENDS: [&str; 9] = [
+    "APIKEY",
+    "BEARER",
+    "TOKEN",
+    "SECRET",
+    "PASSWORD",
+    "PASSWD",
+    "PASSPHRASE",
+    "CREDENTIALS",
+    "WEBHOOK",
+];
+
+/// Names that hold passwords, which may look like a number or an option.
+const PASSWORDS: [&str; 5] = ["PASS", "PWD", "PASSWORD", "PASSWD", "PASSPHRASE"];
+/// What stands behind the name of a password if the variable is about it, and does not hold it.
+const ABOUT: [&str; 12] = [
+    "FILE", "PATH", "URL", "NAME", "LENGTH", "POLICY", "COMMAND", "CMD", "FIELD", "COLUMN", "STORE", "HASH",
+];
+
+/// So many letters and digits without a pause are a key; the ids of teams and channels are shorter.
+pub const KEY_LETTERS: usize = 20;
+
+/// Whether a variable is more than a setting.
+#[must_use]
+pub fn holds_key(name: &str, value: &str, apis: &Apis) -> bool {
+    let is_path = value.starts_with(['/', '~', '.']);
+    let mut parts = value.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let is_long = parts.any(|part| part.len() >= KEY_LETTERS && !is_everyday(part.as_bytes()));
+    let mut within = pairs(value).filter_map(|(name, place)| Some((name, value.get(place)?)));
+    is_named(name, value)
+        || is_key(value, apis)
+        || (is_long && !is_path)
+        || within.any(|(name, value)| is_named(name, value))
+}
+
+/// Whether it only says where a key belongs, as manuals do.
+pub(super) fn is_sample(value: &str) -> bool {
+    let value = value.to_ascii_lowercase();
+    value.starts_with('<') && value.ends_with('>')
+        || ["your-", "your_", "your "].iter().any(|word| value.starts_with(word))
+}
+
+/// Whether the client fills in a variable of its own, so that the file has no key: `${NAME}`, `$NAME`, `{env:NAME}`, `%NAME%`.
+#[must_use]
+pub fn is_reference(value: &str) -> bool {
+    let is_name = |name: &str| {
+        let letter = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+        name.len() > 1 && name.bytes().all(letter) && !name.starts_with(|first: char| first.is_ascii_digit())
+    };
+    // Perhaps behind `Bearer `.
+    let last = value.rsplit(' ').next().unwrap_or_default();
+    let between = |before, after| last.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+    let whole = [("$", ""), ("%", "%"), ("$env:", "")];
+    ["${", "{env:", "{file:"].iter().any(|mark| value.contains(mark))
+        || whole
+            .iter()
+            .any(|(before, after)| between(before, after).is_some_and(is_name))
+}
+
+/// Whether the name is that of a password, also of one for a place, such as `DB_PASSWORD_PROD`.
+fn is_password(name: &str) -> bool {
+    let mut parts = name.split(['_', '-']).rev();
+    parts.next().is_some_and(|last| {
+        PASSWORDS.contains(&last) || !ABOUT.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
+    })
+}
+
+/// Whether the name says that this value is a key.
+#[must_use]
+pub fn is_named(name: &str, value: &str) -> bool {
+    let name = name.to_ascii_uppercase();
+    if is_password(&name) {
+        let is_path = ["/", "./", "../", "~/"].iter().any(|begin| value.starts_with(begin));
+        return !["", "true", "false"].contains(&value) && !is_path && !is_reference(value) && !is_sample(value);
+    }
+    let last = name
+        .trim_matches(['_', '-'])
+        .rsplit(['_', '-'])
+        .next()
+        .unwrap_or_default();
+    let named = WHOLE.contains(&last) || ENDS.iter().any(|end| last.ends_with(end));
+    // Such as NUM_TOKEN=4096, USE_API_KEY=true and SSH_KEY=~/.ssh/id. The client fills in `${…}`, so the file has no key.
+    let is_setting = ["", "true", "false"].contains(&value)
+        || value.parse::<u32>().is_ok()
+        || is_reference(value)
+        || is_sample(value);
+    named && !is_setting && !value.starts_with(['/', '~', '.', '-'])
+}
+
+/// Names with their values in an address, a line for a shell, or JSON.
+pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
+    word.char_indices().filter_map(move |(at, mark)| {
+        let (before, after) = (word.get(..at)?, word.get(at + 1..)?);
+        let (before, after, ends): (_, _, &[char]) = match mark {
+            '=' => match after.chars().next()? {
+                quote @ ('"' | '\'') => (before, after.get(1..)?, if quote == '"' { &['"'] } else { &['\''] }),
+                _ => (before, after, &['&', '#', ' ', '"', '\'', ';']),
+            },
+            ':' => (before.strip_suffix('"')?, after.trim_start().strip_prefix('"')?, &['"']),
+            _ => return None,
+        };
+        let start = before.rfind(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
+        let name = before.get(start.map_or(0, |at| at + 1)..)?;
+        let begin = word.len() - after.len();
+        let end = begin + after.find(ends).unwrap_or(after.len());
+        (!name.is_empty()).then_some((name, begin..end))
+    })
+}
+
+/// Whether a text looks like the key of a known API, is an address with a password, or a header field with a login.
+#[must_use]
+pub fn is_key(text: &str, apis: &Apis) -> bool {
+    if is_reference(text) || is_sample(text) {
+        return false;
+    }
+    let is_field = text.split_whitespace().count() <= 3;
+    let has_login = is_field && ["Bearer ", "Basic "].iter().any(|kind| text.contains(kind));
+    let has_password = text.split_once("://").is_some_and(|(_, rest)| {
+        let login = rest.split('/').next().and_then(|host| host.rsplit_once('@'));
+        login.is_some_and(|(login, _)| login.contains(':'))
+    });
+    // As Go writes it: `root:PASSWORD@tcp(db)/shop`.
+    let has_password = has_password || text.split_once("@tcp(").is_some_and(|(login, _)| login.contains(':'));
+    let services = apis
+        .names()
+        .filter_map(|name| apis.find(&format!("{name}=x").parse().ok()?).ok());
+    let mut forms = services.flat_map(|service| service.key_forms);
+    has_password
+        || has_login
+        || forms.any(|(before, _)| !before.is_empty() && text.starts_with(&before) && !is_everyday(text.as_bytes()))
+}

@@ -1,0 +1,212 @@
+//! Keys that only the name of their setting gives away, such as `DB_PASSWORD=…` or `"apiKey": "…"`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+
+use super::{Found, Place, is_everyday, is_random, near, stands_in};
+
+/// How names end, in small letters and without signs.
+const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
+const KEYS: [&str; 10] = [
+    "salt",
+    "key",
+    "token",
+    "secret",
+    "auth",
+    "bearer",
+    "credential",
+    "credentials",
+    "secretkeybase",
+    "clientkeydata",
+];
+/// With these, a name means something else.
+const OTHERS: [&str; 21] = [
+    "public",
+    "pubkey",
+    "publishable",
+    "sitekey",
+    "anonkey",
+    "hostkey",
+    "gpgkey",
+    "signingkey",
+    "cachekey",
+    "encrypted",
+    "hashed",
+    "existing",
+    "nexttoken",
+    "pagetoken",
+    "continuation",
+    "idempotency",
+    "bypass",
+    "compass",
+    "askpass",
+    "proxypass",
+    "cgipass",
+];
+/// Names may end with the stage that they are for.
+const STAGES: [&str; 6] = ["prod", "production", "dev", "staging", "live", "old"];
+const NOTHING: [&str; 10] = [
+    "true", "false", "null", "none", "yes", "off", "nil", "password", "secret", "required",
+];
+const NAME_MAX: usize = 64;
+const VALUE_MAX: usize = 8_192;
+
+pub(super) fn by_name(text: &str, place: Place) -> Vec<Found> {
+    let start = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
+    let found = |name: &str, value: &str| Found::new(name, start(value), ("", value));
+    match place {
+        Place::Tests | Place::Code => Vec::new(),
+        Place::Pgpass => {
+            let passwords = text
+                .lines()
+                .filter(|line| !line.starts_with('#'))
+                .filter_map(|line| line.splitn(5, ':').nth(4));
+            passwords
+                .filter(|one| !one.is_empty())
+                .map(|one| found("postgres login", one))
+                .collect()
+        }
+        Place::Settings | Place::Logins => {
+            let mut end = 0;
+            let names = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != '-');
+            let one = |name: &str| {
+                let (at, is_password) = (start(name), meaning(name)?);
+                let value = value(
+                    text.get(..at).filter(|_| at >= end)?,
+                    name,
+                    near(text, at + name.len(), VALUE_MAX),
+                )?;
+                let value = fallback(value).unwrap_or(value);
+                is_key(value, is_password, place).then(|| {
+                    end = start(value) + value.len();
+                    // What looks like a name may be the beginning of another key.
+                    let is_plain = name.split(['_', '-']).all(|part| !is_random(part));
+                    found(if is_plain { name.trim_start_matches('-') } else { "key" }, value)
+                })
+            };
+            names
+                .filter(|name| (3..=NAME_MAX).contains(&name.len()))
+                .filter_map(one)
+                .collect()
+        }
+    }
+}
+
+/// Whether it is the name of a password, or of another key; `None` if of neither.
+fn meaning(name: &str) -> Option<bool> {
+    let (mut letters, mut length) = ([0; NAME_MAX], 0);
+    for (letter, byte) in letters.iter_mut().zip(name.bytes().filter(u8::is_ascii_alphabetic)) {
+        (*letter, length) = (byte.to_ascii_lowercase(), length + 1);
+    }
+    let plain = std::str::from_utf8(letters.get(..length)?).ok()?;
+    let plain = STAGES
+        .iter()
+        .find_map(|stage| plain.strip_suffix(stage))
+        .unwrap_or(plain);
+    let ends = |words: &[&str]| words.iter().any(|word| plain.ends_with(word));
+    // Maps and caches have a `key` too.
+    let is_named = ends(&PASSWORDS) || ends(&KEYS) && (plain != "key" || name == "KEY");
+    (is_named && !OTHERS.iter().any(|word| plain.contains(word))).then(|| ends(&PASSWORDS))
+}
+
+/// The value behind a name: of `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, and of the pairs of `.netrc` and Kubernetes.
+fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
+    if before.ends_with('<') {
+        return after
+            .lines()
+            .next()?
+            .split_once('>')?
+            .1
+            .split_once("</")
+            .map(|(value, _)| value);
+    }
+    let line = before
+        .get(before.floor_char_boundary(before.len().saturating_sub(200))..)?
+        .rsplit('\n')
+        .next()?;
+    let rest = after
+        .strip_prefix(['"', '\''])
+        .unwrap_or(after)
+        .trim_start_matches([' ', '\t']);
+    let is_netrc = name == "password" && (line.trim().is_empty() || line.contains("login "));
+    let rest = match rest.strip_prefix(['=', ':']) {
+        // Neither the user of an address, nor `${NAME:-…}`.
+        Some(_) if line.ends_with("://") || line.ends_with("${") => return None,
+        Some(rest) => rest,
+        None if line.trim_end_matches(['"', '\'']).ends_with("name: ") => rest.trim_start().strip_prefix("value:")?,
+        None if after.starts_with([' ', '\t']) && (is_netrc || name == "Bearer" || name.starts_with("--")) => rest,
+        None => return None,
+    };
+    let rest = rest.lines().next()?.trim_start();
+    match rest.chars().next()? {
+        quote @ ('"' | '\'' | '`') => rest.split(quote).nth(1),
+        '#' | '[' | '|' | '>' | '*' | '&' | '=' | ':' => None,
+        _ => Some(
+            rest.split([' ', '\t', '"', '\'', ';'])
+                .next()?
+                .trim_end_matches([',', '\\', '}']),
+        ),
+    }
+}
+
+/// Of `${NAME:-otherwise}`, unless that is a plain word.
+fn fallback(value: &str) -> Option<&str> {
+    let (_, otherwise) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
+    (!is_everyday(otherwise.as_bytes())).then_some(otherwise)
+}
+
+fn is_key(value: &str, is_password: bool, place: Place) -> bool {
+    let is_path = ["./", "../", "~", "--", "$HOME", "^"]
+        .iter()
+        .any(|begin| value.starts_with(begin))
+        || value.starts_with('/') && (value.contains('.') || !is_random(value))
+        || ["://", ".pem", ".crt", ".key", ".json"]
+            .iter()
+            .any(|part| value.contains(part));
+    let is_hash = [
+        "$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$argon2", "sha256", "sha512",
+    ]
+    .iter()
+    .any(|begin| value.starts_with(begin));
+    if is_path
+        || is_hash
+        || stands_in(value)
+        || NOTHING.contains(&value.to_ascii_lowercase().as_str())
+        || has_expired(value)
+    {
+        return false;
+    }
+    let has = |is: fn(&u8) -> bool| value.bytes().any(|byte| is(&byte));
+    let is_word = value.bytes().all(|byte| byte.is_ascii_graphic());
+    match (is_password, place) {
+        (true, Place::Logins) => value.len() >= 4,
+        // Translations and versions of packages have such names too.
+        (true, _) => {
+            is_word
+                && value.len() >= 6
+                && (is_random(value) || has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) && !value.contains('.'))
+        }
+        (false, Place::Logins) => is_word && value.len() >= 8 && !is_everyday(value.as_bytes()),
+        (false, _) => is_word && value.len() >= 16 && is_random(value),
+    }
+}
+
+/// Whether it is a JWT whose end has come.
+fn has_expired(value: &str) -> bool {
+    let end_s = || {
+        let claims = BASE64_URL_SAFE_NO_PAD
+            .decode(value.strip_prefix("eyJ")?.split('.').nth(1)?)
+            .ok()?;
+        serde_json::from_slice::<serde_json::Value>(&claims)
+            .ok()?
+            .get("exp")?
+            .as_u64()
+    };
+    end_s().is_some_and(|end_s| {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .is_ok_and(|now| now.as_secs() > end_s)
+    })
+}
