@@ -162,7 +162,10 @@ impl Action {
         let by_node = matches!(principal, EntityKind::Node);
         let by_job = matches!(principal, EntityKind::Job);
         match self {
-            Self::Risk => true,
+            Self::Risk => matches!(
+                resource,
+                EntityKind::Secret | EntityKind::Folder | EntityKind::Tenant | EntityKind::Cluster
+            ),
             Self::Approve => {
                 matches!(principal, EntityKind::Person | EntityKind::Operator)
                     && matches!(resource, EntityKind::Secret | EntityKind::Folder)
