@@ -39,6 +39,7 @@ fn keys_are_found_by_form_and_name_and_what_looks_like_them_is_not() {
             "DB_PASSWORD=swordfish\r\nMAX_TOKEN=4096\nA_KEY=symbolon:a/b\nB_KEY=\nPWD=/x",
             "DB_PASSWORD ",
         ),
+        ("APP.ENV", "DB_PASSWORD=swordfish", "DB_PASSWORD "),
         (".env.example", "DB_PASSWORD=swordfish", ""),
         (
             "a.json",

@@ -58,7 +58,11 @@ impl Place {
     /// Whether it is called `.env`, `.env.local`, `app.env` or so.
     #[must_use]
     pub fn is_dotenv(path: &Path) -> bool {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .to_ascii_lowercase();
         let ending = name.rsplit('.').next().unwrap_or_default();
         name.split(['.', '-', '_']).skip(1).any(|part| part == "env")
             && name.contains(".env")
