@@ -47,7 +47,11 @@ async fn no_account_outlives_a_crash(server: impl Live) {
             lender.list().await.unwrap(),
             fs::read_to_string(world.path("logins")).unwrap(),
         );
-        for account in &accounts {
+        // MariaDB shows an account while it is being made.
+        for account in accounts
+            .iter()
+            .filter(|one| one.holder().is_some() || one.closed_for_s().is_some())
+        {
             if account.left_s() > 0 {
                 assert!(!ends.contains_key(&account.id), "{account:?} was over");
                 continue;
