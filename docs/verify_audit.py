@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, utils
 
 HALF_ORDER = 0x7FFFFFFF800000007FFFFFFFFFFFFFFFDE737D56D38BCF4279DCE5617E3192A8  # of P-256: a larger s is refused
+REGION = 2  # field of a roster's node
 sha256 = lambda *parts: hashlib.sha256(b"".join(parts)).digest()
 enc = lambda *fields: b"".join(len(field).to_bytes(4, "big") + field for field in fields)
 u16, u64 = (lambda number: number.to_bytes(2, "big")), (lambda number: number.to_bytes(8, "big"))
@@ -89,16 +90,59 @@ def consistent(old, new, old_root, new_root, path):
         node, last = node >> 1, last >> 1
     need(last == 0 and (first, second) == (old_root, new_root), "the cosigned and the anchored tree are not of one log")
 
-def verify(proof, roster, genesis):
+def roster_hash(body): return sha256(enc(b"symbolon/v1/roster", body))
+def nodes_of(roster): return {node(1, 0): node for node in map(proto, roster(13, list))}
+
+def signers(keys, message, signatures):
+    """How many of these keys have made one of the signatures."""
+    def holds(key, signature):
+        try: return ecdsa(key, message, signature) is None
+        except (InvalidSignature, Refused): return False
+    return sum(any(holds(key, proto(signature)(2)) for signature in signatures) for key in set(keys))
+
+def follow(data, pinned):
+    """All rosters by their hashes, and each node's seat (docs/specs/roster.md). Each roster is signed by those before it."""
+    known = proto(data)
+    body, steps = (known(1), []) if roster_hash(known(1)).hex() == pinned else (proto(known(1))(1), known(2, list))
+    last, roster = roster_hash(body), proto(body)
+    need(last.hex() == pinned, "the roster is not the one of this genesis hash")
+    rosters, seats = {last: roster}, {node: node for node in nodes_of(roster)}
+    keys_of = lambda operators: [proto(operator)(2) for operator in operators]
+    operators, needed, head = keys_of(roster(8, list)), roster(9, 0), last
+    for step in map(proto, steps):
+        for change in map(proto, step(1, list)):
+            changed = proto(proto(change(1))(26))
+            signed = signers(operators, enc(b"symbolon/v1/command", change(1)), change(2, list))
+            need(changed(1) == head and signed >= needed, "a change of operators is not signed by the operators before it")
+            operators, needed, head = keys_of(changed(2, list)), changed(3, 0), sha256(change(1))
+        signed, following = proto(step(2)), proto(proto(step(2))(1))
+        need((following(2), following(4), following(14)) == (roster(2), last, head), "a roster does not follow the one before it")
+        last, before, after = roster_hash(signed(1)), nodes_of(roster), nodes_of(following)
+        count = lambda keys, field: signers(keys, enc(b"symbolon/v1/roster-signature", last), signed(field, list))
+        need(count(operators, 2) >= needed, "too few operators signed a roster")
+        need(count([node(3) for node in before.values()], 3) >= roster(7, 0), "too few earlier nodes signed a roster")
+        need(count([node(3) for node in after.values()], 3) == len(after), "a node has not signed its roster")
+        free = sorted((seats[node], before[node](REGION)) for node in before if node not in after)
+        for same_region in (True, False):
+            for node in [node for node in after if node not in seats]:
+                if fitting := [seat for seat in free if not same_region or seat[1] == after[node](REGION)]:
+                    seats[node] = fitting[0][0]
+                    free.remove(fitting[0])
+        rosters[last] = roster = following
+    return rosters, seats
+
+def verify(proof, rosters, seats):
+    roster = list(rosters.values())[-1]
     cluster, t, log, entry = roster(2), roster(7, 0), proof["node"], proof["entry"]
-    identities = {node(1, 0): node(3) for node in map(proto, roster(13, list))}
+    seated = lambda nodes: {seats.get(node) for node in nodes}  # A node and the one that took its place count once.
     def boot(text):
         """A boot statement, by the identity key that the roster names: (node, counter) and the keys of that boot."""
         message = proto(bytes.fromhex(text))
         node, counter = message(1, 0), message(3, 0)
-        need(node in identities and message(2) == genesis, "a boot statement is of another roster")
+        nodes = nodes_of(rosters[message(2)]) if message(2) in rosters else {}
+        need(node in nodes, "a boot statement is of another roster")
         keys = message(4), message(5), message(6)
-        ecdsa(identities[node], enc(b"symbolon/v1/boot", cluster, u16(node), genesis, u64(counter), *keys), message(7))
+        ecdsa(nodes[node](3), enc(b"symbolon/v1/boot", cluster, u16(node), message(2), u64(counter), *keys), message(7))
         return (node, counter), message
     boots = dict(map(boot, proof["boots"]))
     name = lambda kind, node: f"symbolon.invalid/{cluster.hex()}/{kind}/{node}"
@@ -117,7 +161,7 @@ def verify(proof, roster, genesis):
     cosigned = lambda text, time: f"cosignature/v1\ntime {time}\n{text}"
     cosigners = {who[0] for who, message in boots.items()
                  if who[0] != log and signed_by(note, name("witness", who[0]), 4, message(6), cosigned)}
-    need(len(cosigners) >= t, f"{len(cosigners)} other nodes cosigned the checkpoint; {t} are needed")
+    need(len(seated(cosigners) - seated([log])) >= t, f"{len(cosigners)} other nodes cosigned the checkpoint; {t} are needed")
     trees = checkpoint(note), checkpoint(anchor["checkpoint"])
     size, root = trees[1]
     for said in anchor["statements"]:
@@ -126,7 +170,7 @@ def verify(proof, roster, genesis):
         message = statement(b"anchored", who, u16(log), u64(size), root, u64(anchor["log_index"]))
         ecdsa(boots[who](4), message, bytes.fromhex(said["signature"]))
     anchored = {said["node"] for said in anchor["statements"]}
-    need(len(anchored) >= t, f"{len(anchored)} nodes say that the checkpoint is anchored; {t} are needed")
+    need(len(seated(anchored)) >= t, f"{len(anchored)} nodes say that the checkpoint is anchored; {t} are needed")
     (small, small_root), (large, large_root) = sorted(trees)
     path = lambda texts: [bytes.fromhex(text) for text in texts]
     need(root_from(leaf_hash, entry, small, path(proof["inclusion"])) == small_root, "the leaf is not in the tree")
@@ -147,10 +191,8 @@ def verify(proof, roster, genesis):
 def main(path, pinned):
     with open(path, encoding="utf-8") as file: proofs = json.load(file)
     need(proofs["format"] == "symbolon/v1/audit-proof" and proofs["proofs"], "the file holds no proofs")
-    body = proto(bytes.fromhex(proofs["roster"]))(1)
-    genesis = sha256(enc(b"symbolon/v1/roster", body))
-    need(genesis.hex() == pinned, "the roster is not the one of this genesis hash, or nodes were replaced: symbolon audit verify")
-    for proof in proofs["proofs"]: print("proven", verify(proof, proto(body), genesis))
+    rosters, seats = follow(bytes.fromhex(proofs["roster"]), pinned)
+    for proof in proofs["proofs"]: print("proven", verify(proof, rosters, seats))
 
 if __name__ == "__main__":
     if len(sys.argv) != 3: sys.exit(print(__doc__, file=sys.stderr) or 2)

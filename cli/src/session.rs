@@ -1,11 +1,12 @@
 //! Connects to the chosen cluster, with its address, an identity and the cached roster.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use symbolon_client::{Client, Endpoint, Identity, Options, Unsealer};
+use symbolon_client::{Client, Endpoint, Identity, Options, Unsealer, later_rosters};
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_proxy::clients::MARK;
@@ -91,9 +92,12 @@ async fn connect_within(settings: &Settings, within: Option<Duration>) -> Result
     let cache = roster_file(settings, &endpoint);
     let cached = cached_roster(&cache);
     let known = cached.clone();
-    let connecting = Client::connect(endpoint, cached, identity, options(settings, until));
-    let connected = while_waiting("connecting", connecting).await;
-    let client = connected.map_err(|error| not_running(error, settings))?;
+    let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
+    let client = match while_waiting("connecting", connecting).await {
+        Ok(client) => client,
+        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster(error, settings, &endpoint).await),
+        Err(error) => return Err(not_running(error, settings)),
+    };
     let rosters = client.rosters();
     if known.as_ref() != Some(&rosters)
         && let Err(error) = replace_file(&cache, &rosters, Readers::Owner)
@@ -105,6 +109,43 @@ async fn connect_within(settings: &Settings, within: Option<Duration>) -> Result
         ));
     }
     Ok(client)
+}
+
+/// Returns the cached rosters and those that the cluster shows, if the latter lack the newest cached one.
+pub(crate) async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
+    let cached = cached_roster(&roster_file(settings, endpoint));
+    let known = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
+    let Some(known) = known.filter(|known| !known.steps().is_empty()) else {
+        return Ok(None);
+    };
+    let listed = known.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
+    let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(listed).collect();
+    let everywhere = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
+    let (newest, options) = (known.newest(), options(settings, None));
+    // A replaced node that still runs shows an earlier roster too, so any node that is up to date goes first.
+    let shown = match later_rosters(&everywhere, newest.version.checked_sub(1), &options).await {
+        Ok(shown) => shown,
+        Err(_) => later_rosters(&everywhere, None, &options).await?,
+    };
+    Ok(shown.of_hash(&newest.hash).is_none().then_some((known, shown)))
+}
+
+/// Replaces the error about nodes that do not prove themselves, if the cause is an earlier roster.
+async fn explain_roster(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
+    let Ok(Some((known, shown))) = while_waiting("comparing rosters", went_back(settings, endpoint)).await else {
+        return error;
+    };
+    Error::new(
+        error.code,
+        "the cluster shows an earlier roster than this machine has seen",
+    )
+    .because(format!(
+        "it shows roster {} without the change that made roster {}, which is kept in {}",
+        shown.newest().version,
+        known.newest().version,
+        roster_file(settings, endpoint).display()
+    ))
+    .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
 }
 
 fn options(settings: &Settings, until: Option<Instant>) -> Options {

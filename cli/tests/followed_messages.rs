@@ -1,5 +1,5 @@
-//! Operators join, leave and lose laptops; nodes go down, fill up, are restored and have wrong clocks; keys are made and nodes
-//! unsealed in between, in random order. The operators do what `symbolon status` says, and nothing else. Then the power fails:
+//! Operators join, leave, lose laptops and mistype; nodes go down, fill up, are restored, replaced and moved, and have wrong
+//! clocks; keys are made and nodes unsealed in between, in random order. The operators do what `symbolon status` says, and nothing else. Then the power fails:
 //! as many of them as are needed must open the nodes and read everything that was acknowledged.
 //!
 //! `SYMBOLON_TOWNS` sets the number of seeds.
@@ -10,14 +10,14 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use symbolon_devcluster::Spec;
 use symbolon_faults::ClockShim;
 
 use crate::on_a_cluster::{World, text};
 
-/// Events between two power cuts, and power cuts.
+/// Events between two power cuts beside the changes of nodes, and power cuts.
 const EVENTS: usize = 5;
 const CUTS: usize = 2;
 const NODES: [u16; 3] = [1, 2, 3];
@@ -46,6 +46,17 @@ const PASSING: [&str; 8] = [
     "nothing can be read or written",
     "error",
 ];
+
+/// What happens to the set of nodes. Each seed has each of these once.
+#[derive(Debug, Clone, Copy)]
+enum NodeChange {
+    /// A node burns. An operator first names the wrong one, and afterwards another node is restored from before the change.
+    Burns,
+    /// A change for a working node is signed while another node is down.
+    StaleFile,
+    /// A node comes up sealed at another address.
+    Moves,
+}
 
 struct Town {
     world: World,
@@ -159,7 +170,7 @@ impl Town {
 
     /// What systemd does: starts nodes that ended with an error.
     fn supervise(&mut self) {
-        for node in NODES {
+        for node in self.world.cluster.nodes() {
             if !self.broken.contains(&node) && !self.world.cluster.runs(node).unwrap() {
                 self.start(node);
             }
@@ -199,7 +210,16 @@ impl Town {
                 self.note(format!("  status: {}", told.trim_end()));
                 last.clone_from(&told);
             }
-            if told.contains("symbolon ceremony init") {
+            let mut nodes = self.world.cluster.nodes().into_iter();
+            if let Some(node) =
+                nodes.find(|node| told.contains(&format!("node {node} opens by its token alone, unlike")))
+            {
+                let path = self.world.cluster.paths().config(node);
+                let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+                config.insert("unseal".to_owned(), "quorum".into());
+                std::fs::write(&path, config.to_string()).unwrap();
+                self.world.cluster.stop(node).await.unwrap();
+            } else if told.contains("symbolon ceremony init") {
                 self.ceremony("init");
             } else if told.contains("symbolon ceremony rekey") {
                 self.ceremony("rekey");
@@ -283,8 +303,106 @@ impl Town {
         );
     }
 
+    fn back_up(&mut self, node: u16) {
+        self.note(format!("node {node} is backed up"));
+        let file = self.world.path(&format!("backup-{node}.tar"));
+        let _ = std::fs::remove_file(&file);
+        self.offline(node, &["backup", "--to"], &file);
+        self.backups.insert(node);
+    }
+
+    fn restore(&mut self, node: u16) {
+        self.note(format!("node {node} loses its disk, and is restored"));
+        self.world.cluster.kill(node).unwrap();
+        std::fs::remove_dir_all(self.world.cluster.paths().data(node)).unwrap();
+        self.offline(
+            node,
+            &["restore", "--from"],
+            &self.world.path(&format!("backup-{node}.tar")),
+        );
+    }
+
+    /// Starts a new node for the place of `leaving`, and returns its index and its entry.
+    async fn newcomer(&mut self, leaving: u16) -> (u16, String) {
+        let node = self.clocks.keys().max().unwrap() + 1;
+        self.clocks
+            .insert(node, ClockShim::new(&self.world.path(&format!("clock-{node}"))));
+        let entry = self
+            .world
+            .cluster
+            .newcomer(node, &format!("after-{leaving}"))
+            .await
+            .unwrap();
+        (node, entry.display().to_string())
+    }
+
+    /// The first operator's part of a change of nodes. Returns the file, or `None` if the change is refused.
+    fn propose(&mut self, words: &[&str]) -> Option<String> {
+        let (file, first) = (self.fresh("nodes"), self.operators.values().next().unwrap().clone());
+        let done = self.run(&first, &[&["node"], words, &["--yes", "--save", &file]].concat());
+        self.note(format!("  node {words:?}: {}", text(&done.stderr)));
+        self.world.path(&file).exists().then_some(file)
+    }
+
+    /// The second operator signs whatever the command lets through; returns whether the change was made.
+    fn cosign(&mut self, file: &str) -> bool {
+        let second = self.operators.values().last().unwrap().clone();
+        let mut shown = text(&self.run(&second, &["node", "sign", file]).stderr);
+        let hash = shown.lines().find_map(|line| line.trim().strip_prefix("hash "));
+        let signed = hash.map(|hash| self.run(&second, &["node", "sign", file, "--hash", hash]));
+        shown.extend(signed.iter().map(|signed| text(&signed.stderr)));
+        self.note(format!("  node sign: {shown}"));
+        signed.is_some_and(|signed| signed.status.success())
+    }
+
+    #[track_caller]
+    fn change_nodes(&mut self, words: &[&str]) {
+        let is_done = self.propose(words).is_some_and(|file| self.cosign(&file));
+        assert!(is_done, "{}", self.told.join("\n"));
+    }
+
+    async fn node_change(&mut self, change: NodeChange) {
+        self.broken.clear();
+        self.follow().await;
+        let mut nodes = self.world.cluster.nodes();
+        nodes.retain(|node| *node != FULL);
+        nodes.shuffle(&mut self.rng);
+        let (node, other) = (nodes[0], nodes[1]);
+        self.note(format!("{change:?}: node {node}"));
+        match change {
+            NodeChange::Burns => {
+                self.back_up(other);
+                self.world.cluster.burn(node).unwrap();
+                let (_, entry) = self.newcomer(node).await;
+                let mistyped = self.propose(&["replace", &other.to_string(), &entry]);
+                assert!(
+                    !mistyped.is_some_and(|file| self.cosign(&file)),
+                    "{}",
+                    self.told.join("\n")
+                );
+                self.change_nodes(&["replace", &node.to_string(), &entry]);
+                self.follow().await;
+                self.restore(other);
+            }
+            NodeChange::StaleFile => {
+                let (new, entry) = self.newcomer(node).await;
+                let file = self.propose(&["replace", &node.to_string(), &entry]).unwrap();
+                self.world.cluster.kill(other).unwrap();
+                assert!(!self.cosign(&file), "{}", self.told.join("\n"));
+                self.world.cluster.burn(new).unwrap();
+                self.clocks.remove(&new);
+            }
+            NodeChange::Moves => {
+                self.world.cluster.stop(node).await.unwrap();
+                self.world.cluster.rehouse(node).unwrap();
+                self.follow().await;
+                self.change_nodes(&["move"]);
+            }
+        }
+    }
+
     async fn event(&mut self) {
-        let node = *NODES.choose(&mut self.rng).unwrap();
+        let node = *self.world.cluster.nodes().choose(&mut self.rng).unwrap();
         let there = self.broken.is_empty();
         match self.rng.random_range(0..10) {
             0 => {
@@ -304,23 +422,8 @@ impl Town {
                 self.note("what was broken is repaired");
                 self.broken.clear();
             }
-            4 if there => {
-                self.note(format!("node {node} is backed up"));
-                let file = self.world.path(&format!("backup-{node}.tar"));
-                let _ = std::fs::remove_file(&file);
-                self.offline(node, &["backup", "--to"], &file);
-                self.backups.insert(node);
-            }
-            5 if there && self.backups.contains(&node) => {
-                self.note(format!("node {node} loses its disk, and is restored"));
-                self.world.cluster.kill(node).unwrap();
-                std::fs::remove_dir_all(self.world.cluster.paths().data(node)).unwrap();
-                self.offline(
-                    node,
-                    &["restore", "--from"],
-                    &self.world.path(&format!("backup-{node}.tar")),
-                );
-            }
+            4 if there => self.back_up(node),
+            5 if there && self.backups.contains(&node) => self.restore(node),
             7 if free_mib(&self.world.path("")) > 2 * FILLER_MIB => {
                 self.note(format!("the disk of node {FULL} fills up"));
                 self.fill();
@@ -344,7 +447,7 @@ impl Town {
 
     async fn power_cut(&mut self) {
         self.note("the power fails");
-        for node in NODES {
+        for node in self.world.cluster.nodes() {
             if self.world.cluster.runs(node).unwrap() {
                 self.world.cluster.kill(node).unwrap();
             }
@@ -355,10 +458,10 @@ impl Town {
         let begun = Instant::now();
         loop {
             let mut ready = 0;
-            for node in NODES {
+            for node in self.world.cluster.nodes() {
                 ready += usize::from(self.world.cluster.ready(node).await.unwrap_or(false));
             }
-            if ready == NODES.len() {
+            if ready == self.world.cluster.nodes().len() {
                 break;
             }
             for opener in &openers {
@@ -386,9 +489,15 @@ async fn operators_who_follow_the_messages_always_open_the_nodes_and_lose_nothin
     let first = std::env::var("SYMBOLON_TOWN").map_or(1, |first| first.parse().expect("a seed"));
     for seed in first..first + towns {
         let mut town = Town::found(seed).await;
-        for _ in 0..CUTS {
-            for _ in 0..EVENTS {
-                town.event().await;
+        let mut changes = vec![None; CUTS * EVENTS];
+        changes.extend([NodeChange::Burns, NodeChange::StaleFile, NodeChange::Moves].map(Some));
+        changes.shuffle(&mut town.rng);
+        for events in changes.chunks(changes.len().div_ceil(CUTS)) {
+            for event in events {
+                match event {
+                    Some(change) => town.node_change(*change).await,
+                    None => town.event().await,
+                }
                 town.follow().await;
             }
             // Whatever is broken is repaired first: a node that is away takes over no keys.

@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::Spec;
+use symbolon_logins::testing::PlatformKey;
 
 use crate::on_a_cluster::{World, text};
 
@@ -166,4 +168,30 @@ async fn another_cluster_s_secrets_keep_expiry_and_metadata() {
     );
     let since = world.ok(&["list", "prod/new", "--since", "1h", "--field", "version"]);
     assert_eq!(since, "1\n1\n2\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_part() {
+    let (old, new) = tokio::join!(World::with_a_bot(), World::with(Spec::default()));
+    let key = PlatformKey::new("k", SigningKey::generate(&mut rand::rng()));
+    fs::write(old.path("keys.json"), key.published()).unwrap();
+    old.ends(
+        0,
+        "symbolon issuer add oidc --name ci --url https://ci.example.org --keys keys.json",
+    );
+    old.ends(0, "symbolon agent suspend billing-bot prod/payroll");
+    old.put("prod/key", b"value");
+    let identity = old.cluster.paths().identity("op-1");
+    let context = format!(
+        "[contexts.old]\nendpoint = {:?}\nidentity = {identity:?}\n",
+        old.cluster.endpoint()
+    );
+    fs::create_dir_all(new.path(".config/symbolon")).unwrap();
+    fs::write(new.path(".config/symbolon/config.toml"), context).unwrap();
+    new.says(
+        0,
+        "symbolon import --from old --access --yes",
+        "billing-bot is left out, because it is suspended",
+    );
+    new.says(0, "symbolon issuer list", "ci.example.org");
 }

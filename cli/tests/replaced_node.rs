@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_WITHIN;
 
+use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -94,7 +95,14 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
     }
     for proof in ["before.proof", "read.proof", "again.proof", "new.proof"] {
         world.ok(&["audit", "verify", "--proof", proof]);
+        let (_, genesis) = world.cluster.endpoint().split_once("?genesis=").unwrap();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify_audit.py");
+        world.says(0, &format!("python3 -B {script} {proof} {genesis}"), "proven");
     }
+    let writes = world.ends(0, "symbolon audit search prod --action write -o jsonl");
+    assert_eq!(writes.matches(r#""action":"write""#).count(), 3, "{writes}");
+    assert!(writes.contains("the log of node 3 is missing"), "{writes}");
+    world.says(0, "symbolon audit search --action changeNodes", "rosters/");
 
     // The old disk comes back, and counts no more.
     for folder in &kept {
@@ -274,4 +282,67 @@ async fn data_of_earlier_releases_survives_a_replacement() {
             until_ready(&world, away).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_a_working_node_is_saved_and_clients_accept_a_restored_cluster_on_request() {
+    let mut world = World::with(Spec::default()).await;
+    world.ok(&["policy", "apply", "policies"]);
+    for number in 0..6 {
+        world.put(&format!("prod/key-{number}"), b"value");
+    }
+    world.cluster.stop_all().await.unwrap();
+    let disks = [1, 2, 3].map(|node| world.cluster.paths().data(node));
+    for disk in &disks {
+        copy(disk, &disk.with_extension("kept"));
+    }
+    world.cluster.start_all(READY_WITHIN).await.unwrap();
+
+    let entry = newcomer(&mut world, 4, "local-3").await;
+    let told = world.ends(0, &format!("symbolon node replace 3 {entry} --yes"));
+    assert!(
+        told.contains("saved the audit log of node 3") && !told.contains("does not answer"),
+        "{told}"
+    );
+    let writes = world.ends(0, "symbolon audit search prod --action write -o jsonl");
+    assert_eq!(writes.matches(r#""action":"write""#).count(), 6, "{writes}");
+    assert!(writes.contains("\"3:") && !writes.contains("missing"), "{writes}");
+    eventually("node 3 ends", async || !world.cluster.runs(3).unwrap()).await;
+
+    world.cluster.burn(4).unwrap();
+    world.cluster.stop_all().await.unwrap();
+    for disk in &disks {
+        std::fs::remove_dir_all(disk).unwrap();
+        copy(&disk.with_extension("kept"), disk);
+    }
+    world.cluster.start_all(READY_WITHIN).await.unwrap();
+    world.says(9, "symbolon get prod/key-0", "symbolon node accept-roster");
+    world.ends(2, "symbolon node accept-roster");
+    world.says(0, "symbolon node accept-roster --yes; symbolon get prod/key-0", "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_restored_from_before_two_replacements_learns_of_them_from_strangers() {
+    let mut world = World::with(Spec::default()).await;
+    let disk = world.cluster.paths().data(2);
+    world.cluster.stop(2).await.unwrap();
+    copy(&disk, &disk.with_extension("kept"));
+    world.cluster.start(2).unwrap();
+    until_ready(&world, 2).await;
+    for (old, new) in [(3, 4), (1, 5)] {
+        world.cluster.burn(old).unwrap();
+        let entry = newcomer(&mut world, new, &format!("local-{old}")).await;
+        world.ok(&["node", "replace", &old.to_string(), &entry, "--yes"]);
+    }
+    world.cluster.kill(2).unwrap();
+    std::fs::remove_dir_all(&disk).unwrap();
+    copy(&disk.with_extension("kept"), &disk);
+    eventually("node 2 serves", async || {
+        // As systemd does: a node that finds a later boot of its own in the log ends once.
+        if !world.cluster.runs(2).unwrap() {
+            world.cluster.start(2).unwrap();
+        }
+        world.cluster.ready(2).await.unwrap_or(false)
+    })
+    .await;
 }

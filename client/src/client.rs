@@ -418,6 +418,15 @@ impl Inner {
     }
 }
 
+/// Asks the hosts of `endpoint` for the cluster's rosters, and verifies them from its genesis hash. With `after`, only rosters
+/// that end with a higher version count. No identity is needed.
+///
+/// # Errors
+/// [`Code::Unreachable`], [`Code::Sealed`], or [`Code::NotTheNode`] if no host shows such rosters.
+pub async fn later_rosters(endpoint: &Endpoint, after: Option<u64>, options: &Options) -> Result<Rosters, Error> {
+    fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, after).await
+}
+
 /// Fetches the rosters with a throwaway key, from the first host that proves them from the pinned one on, and if one is
 /// `known`, a newer one.
 pub(crate) async fn fetch_roster(

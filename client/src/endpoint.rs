@@ -104,8 +104,9 @@ impl Endpoint {
         Ok(Self { hosts: parsed, genesis })
     }
 
-    /// Of hosts that a verified roster names.
-    pub(crate) fn new(hosts: Vec<String>, genesis: Hash) -> Self {
+    /// The address of the cluster with this genesis hash, at these hosts (`host:port`).
+    #[must_use]
+    pub fn new(hosts: Vec<String>, genesis: Hash) -> Self {
         Self { hosts, genesis }
     }
 

@@ -62,7 +62,7 @@ pub mod voucher;
 mod watch;
 mod write;
 
-pub use client::{Client, Options};
+pub use client::{Client, Options, later_rosters};
 pub use command::{build_command, sign_command};
 pub use endpoint::{BadEndpoint, Endpoint};
 pub use error::{Culprit, Error, Evidence, Misdeed, Report, Who};

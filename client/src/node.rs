@@ -370,6 +370,8 @@ impl Node {
         while let Some(joined) = dialling.join_next().await {
             match joined.unwrap_or_else(|aborted| Err(Error::new(Code::Internal, aborted.to_string()))) {
                 Ok(live) => return Ok(live),
+                // It has proved that it is this node, at another address.
+                Err(error) if error.code == Code::Sealed => return Err(error),
                 Err(error) if error.code == Code::NotTheNode && told.code == error.code => {}
                 Err(error) => told.because.extend(error.because.iter().cloned()),
             }

@@ -272,6 +272,15 @@ impl Client {
         self.inner().agreed("show the platforms", ask).await
     }
 
+    /// Adds or changes a platform whose jobs may log in.
+    ///
+    /// # Errors
+    /// As for [`Client::set_policies`].
+    pub async fn set_issuer(&self, issuer: v1::SetIssuer) -> Result<Submitted, Error> {
+        let what = format!("add the issuer {}", issuer.name);
+        self.inner().command(&what, Payload::SetIssuer(issuer)).await
+    }
+
     /// Replaces the policies. `previous` is the version of the set that this one follows; `None`: the version in force.
     ///
     /// # Errors

@@ -1,13 +1,16 @@
 //! The next roster, on its way into force: operators have signed it, and its nodes do so one after the other.
 
 use crate::client::{Client, Inner};
+use crate::dial::DialError;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
+use crate::link;
 use crate::node::Failure;
 use crate::query::{ask, encode};
 use crate::verdict::{Tried, conclude};
 use std::sync::Arc;
 use symbolon_crypto::provider::AwsLc;
+use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, Message, v1};
@@ -55,6 +58,23 @@ impl Client {
         match self.inner().nodes.iter().find(|known| known.index == node) {
             Some(known) => known.dial_host(address).await.map(drop),
             None => Err(Error::new(Code::NotTheNode, format!("the cluster has no node {node}"))),
+        }
+    }
+
+    /// Whether a node that waits to join answers at the address of its entry, and proves that it has the entry's identity key.
+    ///
+    /// # Errors
+    /// [`Code::Unreachable`] or [`Code::NotTheNode`]; [`Code::Malformed`] for an invalid entry.
+    pub async fn reaches_new_node(&self, entry: &v1::RosterNode) -> Result<(), Error> {
+        let invalid = || Error::new(Code::Malformed, format!("the entry of node {} is invalid", entry.index));
+        let node = u16::try_from(entry.index).map_err(|_| invalid())?;
+        let key = VerifyingKey::parse(&entry.identity_key).map_err(|_| invalid())?;
+        let net = &self.inner().net;
+        let within = net.options.within(net.options.connect_timeout);
+        match link::connect(&net.dialer, &entry.address, node, &net.identity, Some(key), within).await {
+            // It closes the connection after the handshake.
+            Ok(_) | Err(DialError::Sealed { .. }) => Ok(()),
+            Err(error) => Err(error.into_error(node)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, select_ok};
 use quinn::Connection;
 use symbolon_crypto::Hash;
 use symbolon_crypto::provider::{AwsLc, Verify};
@@ -21,7 +21,7 @@ use symbolon_wire::unseal::{BadKeys, EXPORTER_LABEL, Keys, channel_bytes, encode
 use symbolon_wire::{Code, v1};
 
 use crate::client::{Options, fetch_roster};
-use crate::dial::{Dialer, handshake_error};
+use crate::dial::{Dialer, Dialled, handshake_error};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Misdeed};
 use crate::identity::Identity;
@@ -37,6 +37,8 @@ pub struct Unsealer {
     paper: Option<Secret<32>>,
     /// Nodes that are not visited.
     lost: BTreeSet<u16>,
+    /// The hosts of the cluster's address. Nodes that have moved are there before the roster says so.
+    hosts: Vec<String>,
 }
 
 /// The state of one node.
@@ -103,6 +105,7 @@ impl Unsealer {
             options,
             paper: None,
             lost: BTreeSet::new(),
+            hosts: endpoint.hosts().to_vec(),
         })
     }
 
@@ -209,13 +212,35 @@ impl Unsealer {
         self.visit_with(node(to)?, node(made_for)?, None).await
     }
 
-    async fn visit_with(&self, node: &Node, made_for: &Node, new: Option<&Keys>) -> Result<Unsealing, Error> {
+    /// Connects to a node at the roster's address, or else at another host. The server must prove that it is this node.
+    async fn dial(&self, node: &Node) -> Result<Dialled, Error> {
         let within = self.options.within(self.options.connect_timeout);
-        let (name, expected) = (server_name(node.index), Some(node.identity.clone()));
-        let connecting = self
-            .dialer
-            .connect(&node.address, &name, &self.identity, expected, within);
-        let dialled = connecting.await.map_err(|error| error.into_error(node.index))?;
+        let name = server_name(node.index);
+        let connect = |host| {
+            let expected = Some(node.identity.clone());
+            Box::pin(self.dialer.connect(host, &name, &self.identity, expected, within))
+        };
+        let error = match connect(&node.address).await {
+            Ok(dialled) => return Ok(dialled),
+            Err(error) => error.into_error(node.index),
+        };
+        // If another server answers there, nodes may have swapped their addresses.
+        let is_listed = |host: &String| self.roster.nodes.iter().any(|other| other.address == *host);
+        let may_be_there = |host: &&String| !is_listed(host) || error.code == Code::NotTheNode;
+        let others: Vec<_> = self
+            .hosts
+            .iter()
+            .filter(may_be_there)
+            .map(|host| connect(host))
+            .collect();
+        if others.is_empty() {
+            return Err(error);
+        }
+        select_ok(others).await.map(|(dialled, _)| dialled).map_err(|_| error)
+    }
+
+    async fn visit_with(&self, node: &Node, made_for: &Node, new: Option<&Keys>) -> Result<Unsealing, Error> {
+        let dialled = self.dial(node).await?;
         let visit = Visit {
             operator: self,
             node,

@@ -234,16 +234,13 @@ async fn a_missing_body_is_fetched_from_another_node_and_blames_nobody() {
 #[tokio::test]
 async fn a_refusal_to_send_the_body_is_reported_and_blames_no_node() {
     let (cluster, client) = written(3).await;
-    let before = cluster.log.lock().unwrap().index;
-    client.put(PATH, b"second", PutOptions::default()).await.unwrap();
     bring_near(&cluster, &client, 1).await;
-    // Node 1 sends the body of an old version. The others know the new one, but rights change before they are asked for
-    // its body.
+    // Node 1 sends no body. The others agree with it, but rights change before they are asked for the body.
     let later = v1::Error {
         state_index: 2_000,
         ..denial()
     };
-    cluster.behave(1, |node| node.lag_at = Some(before));
+    cluster.behave(1, |node| node.no_body = true);
     for node in [2, 3] {
         cluster.behave(node, |node| {
             (node.delay, node.refuse_bodies) = (Duration::from_secs(1), Some(later.clone()));

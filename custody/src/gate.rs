@@ -21,7 +21,7 @@ use symbolon_state::{Access, Fault, LocalContext, Subject, View, levels};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::path::Path;
-use symbolon_wire::rights::{ALERT, MISSING_MAX};
+use symbolon_wire::rights::{ALERT, EXTENSION_MARK, MISSING_MAX, RENEWAL_MARK, has_mark};
 use symbolon_wire::v1::AuditLeaf;
 use symbolon_wire::{Code, audit};
 
@@ -315,7 +315,7 @@ impl Verdict {
 
 /// Rules on the release of one version (`version` 0: the latest) of the secret at `path`.
 pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64) -> Result<Ruling, Fault> {
-    let (mut leaf, Caller { subject, .. }) = match open(scene, asker, Action::Read, path)? {
+    let (mut leaf, Caller { mut subject, .. }) = match open(scene, asker, Action::Read, path)? {
         Opened::Go(opened) => *opened,
         Opened::Refused(ruling) => return Ok(*ruling),
     };
@@ -326,6 +326,10 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
             return Ok(refuse(leaf, refusal));
         }
     };
+    if has_mark(asker.purpose, EXTENSION_MARK) {
+        let now_ms = later_clock(scene);
+        subject.approvals.retain(|given| !given.approval.expires_soon(now_ms));
+    }
     let access = access(scene, asker, &subject, Action::Read, Some(path), false);
     let decision = access.decide(scene.policies);
     note(&mut leaf, scene, &access, &decision);
@@ -616,6 +620,13 @@ fn unapproved(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Op
                 "ask that person, or try again later",
             )
         });
+    }
+    if access.local.is_some_and(|local| has_mark(local.purpose, RENEWAL_MARK)) {
+        return Some(Refusal::new(
+            Code::Denied,
+            format!("{name} may not {action} {path} any more: its approval has expired or was withdrawn"),
+            "start the program again, with --wait 10m",
+        ));
     }
     let more = if counted.yes.is_empty() { "" } else { " more" };
     let who = if missing == 1 {

@@ -235,8 +235,10 @@ impl Model {
         let counts = |one: &&Said| {
             (one.holder, one.action) == (holder, "read")
                 && covers(one.place, path)
-                && one.until_ms > local_time_ms.max(self.now_ms())
-                && self.may_approve(one, path)
+                && match one.refused {
+                    true => one.until_ms > self.now_ms() && one.by != self.demoted,
+                    false => one.until_ms > local_time_ms.max(self.now_ms()) && self.may_approve(one, path),
+                }
         };
         let live = Vec::from_iter(self.said.iter().filter(counts));
         let people = BTreeSet::from_iter(live.iter().map(|one| owner(one.by))).len();
@@ -269,6 +271,132 @@ fn a_value_is_released_exactly_as_approvals_and_suspensions_say() {
         }
     }
     assert!(seen.len() == 6 && seen.values().all(|count| *count >= 100), "{seen:?}");
+}
+
+const BOT: usize = 0;
+const LEAD: usize = 3;
+const LAPTOP: usize = 4;
+
+impl Model {
+    /// Starts with policies by which a read needs `needed` approvals, and people may approve while `condition` holds.
+    fn with_policies(needed: usize, condition: impl FnOnce(u64) -> String) -> Self {
+        let mut model = Self::new(1);
+        let outcome = model.stage.world.set_policies(&format!(
+            r#"permit(principal, action == Action::"read", resource) when {{ context.approvals >= {needed} }};
+               permit(principal, action == Action::"approve", resource) when {{ {} }};"#,
+            condition(model.now_ms())
+        ));
+        assert_eq!(outcome.code, 0, "{outcome:?}");
+        model
+    }
+
+    /// Signs an approval or refusal of `db/a` for the bot, valid for 40 seconds.
+    fn answer(&mut self, refused: bool) -> Payload {
+        self.revisions[BOT] += 1;
+        Payload::Approve(v1::ApproveAccess {
+            holder: self.id(BOT),
+            holder_name: "spiffe://test/bot".to_owned(),
+            what: vec![v1::Approved {
+                action: "read".to_owned(),
+                path: "db/a".to_owned(),
+                folder: false,
+            }],
+            until_ms: self.now_ms() + 40_000,
+            reason: String::new(),
+            refused,
+            previous: self.revisions[BOT] - 1,
+        })
+    }
+
+    /// Submits the answer of a member of the cast, and returns the code of the outcome.
+    fn answers(&mut self, approver: usize, refused: bool) -> u32 {
+        let payload = self.answer(refused);
+        let command = self.stage.world.command(payload, &[&self.cast[approver]]);
+        self.stage.world.submit(&command).code
+    }
+
+    /// Registers one more person, and returns their place in the cast.
+    fn register(&mut self, name: &str, owner: &str) -> usize {
+        let person = self.stage.world.stranger();
+        let registration = v1::RegisterPrincipal {
+            kind: Person as u32,
+            owner: owner.to_owned(),
+            ..self.stage.world.registration(&person, name)
+        };
+        assert_eq!(self.stage.world.by_operators(Payload::Register(registration)).code, 0);
+        self.cast.push(person);
+        self.cast.len() - 1
+    }
+
+    /// Returns the code of the decision about the bot's read; 0 if it is allowed.
+    fn bot_reads(&mut self, purpose: &str) -> u32 {
+        let ask = Ask {
+            client_key: self.cast[BOT].fingerprint(),
+            local_time_ms: self.now_ms(),
+            purpose: purpose.to_owned(),
+            ..self.stage.ask()
+        };
+        self.stage.read(&ask, "db/a", 0).1.code
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        let time_ms = self.now_ms() + 1000 * seconds;
+        self.stage.world.tick_all(time_ms);
+    }
+}
+
+#[test]
+fn suspending_an_approver_does_not_lift_their_refusal() {
+    let mut model = Model::with_policies(1, |_| "true".to_owned());
+    assert_eq!([model.answers(LEAD, false), model.answers(LAPTOP, true)], [0, 0]);
+    let id = model.id(LAPTOP);
+    let from_folder = Payload::Limit(v1::LimitPrincipal {
+        id: id.clone(),
+        suspension: Some(v1::Suspension {
+            path: "db".to_owned(),
+            until_ms: 0,
+        }),
+    });
+    let from_everything = Payload::Suspend(v1::SuspendPrincipal { id: id.clone() });
+    for suspension in [from_folder, from_everything] {
+        assert_eq!(model.stage.world.by_operators(suspension).code, 0);
+        assert_eq!(model.bot_reads(""), Code::Denied as u32);
+    }
+    let removal = Payload::Remove(v1::RemovePrincipal { id });
+    assert_eq!(model.stage.world.by_operators(removal).code, 0);
+    assert_eq!(model.bot_reads(""), 0);
+}
+
+#[test]
+fn an_approval_expires_with_the_permission_to_approve() {
+    let mut model = Model::with_policies(1, |now_ms| format!("context.logTime < {}", now_ms + 10_000));
+    assert_eq!([model.answers(LEAD, false), model.bot_reads("")], [0, 0]);
+    model.wait(11);
+    assert_eq!(model.bot_reads(""), Code::ApprovalMissing as u32);
+}
+
+#[test]
+fn an_approver_is_recognized_by_the_last_part_of_their_name() {
+    // Like operators, these people have their SPIFFE ID as their owner. The bot belongs to one@test, the lead to three@test.
+    let mut model = Model::with_policies(2, |_| "true".to_owned());
+    let bots_owner = model.register("operator/one", "spiffe://test/operator/one");
+    let lead_again = model.register("operator/three", "spiffe://test/operator/three");
+    assert_eq!([model.answers(LEAD, false), model.answers(lead_again, false)], [0, 0]);
+    assert_eq!(model.bot_reads(""), Code::ApprovalMissing as u32);
+    assert_eq!([model.answers(LAPTOP, false), model.bot_reads("")], [0, 0]);
+    assert_eq!(model.answers(bots_owner, false), Code::Denied as u32);
+}
+
+#[test]
+fn approvers_are_asked_before_an_approval_expires_and_not_by_a_lease_afterwards() {
+    let (extension, renewal) = ("export [extend approval]", "export [renewal] [lease k3v7xw2mqa]");
+    let mut model = Model::with_policies(1, |_| "true".to_owned());
+    assert_eq!([model.answers(LEAD, false), model.bot_reads(extension)], [0, 0]);
+    model.wait(25);
+    assert_eq!(model.bot_reads(extension), Code::ApprovalMissing as u32);
+    assert_eq!(model.bot_reads(renewal), 0);
+    model.wait(20);
+    assert_eq!(model.bot_reads(renewal), Code::Denied as u32);
 }
 
 #[test]

@@ -61,4 +61,21 @@ async fn check_config_warns_if_the_address_differs_from_the_roster() {
     let told = check();
     let says = format!("others look for this node at {}", address.as_str().unwrap());
     assert!(told.contains(&says) && told.contains("192.0.2.1:7600"), "{told}");
+
+    // A roster that was cut short would keep the node from starting.
+    let (genesis, cut) = (config["genesis"].as_str().unwrap(), path.with_file_name("cut.roster"));
+    std::fs::write(&cut, &std::fs::read(path.with_file_name(genesis)).unwrap()[..900]).unwrap();
+    config.insert("genesis".to_owned(), cut.display().to_string().into());
+    std::fs::write(&path, config.to_string()).unwrap();
+    let mut command = Command::new(&run.cluster.binaries().node);
+    assert!(
+        !command
+            .arg("check-config")
+            .arg("--config")
+            .arg(&path)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
 }

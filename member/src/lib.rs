@@ -38,6 +38,7 @@ mod own_boots;
 mod own_log;
 pub mod peer_requests;
 mod peers;
+mod policy_changes;
 mod proofs;
 mod rate_limits;
 mod release;

@@ -161,7 +161,7 @@ impl NodeMachine {
                 rule: "a command that was applied parses",
             };
             let command = ParsedCommand::parse(entry.payload.clone()).map_err(|_| broken)?;
-            operator_actions::change(&command, operators, view, at)?
+            operator_actions::change(&command, (operators, &self.next.policies), view, at)?
         };
         if let Some(leaf) = leaf {
             // The recorder runs until the node stops.
@@ -197,6 +197,7 @@ impl NodeMachine {
                     | Effect::Complained { .. }
                     | Effect::Metadata { .. }
                     | Effect::Changed(_)
+                    | Effect::Audited(_)
                     | Effect::SnapshotMark
                     | Effect::AuditAnchored { .. }
             )
@@ -254,6 +255,8 @@ impl StateMachine for NodeMachine {
         };
         let by_operators = match Kind::from_number(entry.kind) {
             Some(Kind::Successor) => !applied.effects.is_empty(),
+            // The nodes sign these; the operators' roster was recorded when it came.
+            Some(Kind::SuccessorSigned) => false,
             _ => applied.effects.iter().any(by_operators),
         };
         if by_operators {
@@ -280,7 +283,7 @@ impl StateMachine for NodeMachine {
         for effect in applied.effects {
             match effect {
                 Effect::Changed(change) => self.changed.push(change),
-                Effect::Flagged(leaf) => {
+                Effect::Audited(leaf) => {
                     if let Some((deeds, host)) = &self.deeds {
                         // The recorder runs until the node stops.
                         let _ = deeds.send(v1::AuditLeaf {

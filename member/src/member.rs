@@ -413,6 +413,11 @@ impl Member {
         heads.into_iter().chain(self.following.forked()).collect()
     }
 
+    /// Returns whether this node has applied the entry that declares it lost, or replaces it.
+    pub fn is_removed(&self) -> bool {
+        self.is_lost(self.node)
+    }
+
     /// Whether `node` is excluded, or was declared lost.
     pub fn is_excluded(&self, node: u16) -> bool {
         lock(&self.heads).is_excluded(node) || self.following.is_forked(node) || self.is_lost(node)

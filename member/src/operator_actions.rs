@@ -1,5 +1,5 @@
-//! Operators' actions in the node's audit log: the changes that they sign, and the unsealing of the node. A sealed node
-//! has no audit log open, so it records afterwards who unsealed it.
+//! Entries that a node adds to its audit log afterwards: changes of secrets and operators' changes, once they are applied,
+//! and the unsealing of the node. A sealed node has no audit log open.
 
 use crate::member::Member;
 use bytes::Bytes;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use symbolon_crypto::Hash;
 use symbolon_custody::gate::{AuditLog, Scene};
+use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
 use symbolon_wire::command::ParsedCommand;
@@ -24,59 +25,69 @@ const SIGNERS_BYTES_MAX: usize = 3 * 1024;
 /// Pause before an entry that the audit log refused is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// Most entries that share one sync.
+const BATCH_MAX: usize = 1_024;
+/// Pause after a batch that was not full, so that a stream of writes causes few syncs.
+const BATCH_PAUSE: Duration = Duration::from_millis(50);
+
 /// Actions that wait for the audit log. A member that ends leaves them to the next one of its boot.
 #[derive(Clone)]
 pub struct Deeds(Arc<tokio::sync::Mutex<Queue>>);
 
 struct Queue {
     came: mpsc::UnboundedReceiver<v1::AuditLeaf>,
-    /// The one that is being written.
-    first: Option<v1::AuditLeaf>,
+    /// Those that are being written.
+    batch: Vec<v1::AuditLeaf>,
 }
 
 impl Deeds {
     /// Those that come this way.
     #[must_use]
     pub fn new(came: mpsc::UnboundedReceiver<v1::AuditLeaf>) -> Self {
-        Self(Arc::new(tokio::sync::Mutex::new(Queue { came, first: None })))
+        Self(Arc::new(tokio::sync::Mutex::new(Queue {
+            came,
+            batch: Vec::new(),
+        })))
     }
 }
 
 /// Records each action, as long as the node runs.
 pub(crate) async fn work(member: Arc<Member>, Deeds(deeds): Deeds) {
     let mut deeds = deeds.lock_owned().await;
-    loop {
-        if deeds.first.is_none() {
-            deeds.first = deeds.came.recv().await;
+    let Queue { came, batch } = &mut *deeds;
+    while !batch.is_empty() || came.recv_many(batch, BATCH_MAX).await > 0 {
+        record(&member, batch).await;
+        // Plain writes are no news for approvers and `notify`.
+        let is_news = |deed: &v1::AuditLeaf| deed.version == 0 || !deed.policies.is_empty();
+        let (has_news, was_full) = (batch.iter().any(is_news), batch.len() == BATCH_MAX);
+        batch.clear();
+        if has_news {
+            member.rights.announce();
         }
-        let Some(deed) = deeds.first.clone() else { return };
-        record(&member, deed).await;
-        deeds.first = None;
-        member.rights.announce();
+        if !was_full {
+            tokio::time::sleep(BATCH_PAUSE).await;
+        }
     }
 }
 
-async fn record(member: &Arc<Member>, deed: v1::AuditLeaf) {
-    let what = format!("{} {}", deed.action, deed.resource);
-    let leaf = match member.on_scene(|scene, _| placed(scene, deed)) {
-        Ok(leaf) => audit::encode(&leaf),
+async fn record(member: &Arc<Member>, batch: &[v1::AuditLeaf]) {
+    let encode = |deed: &v1::AuditLeaf| match member.on_scene(|scene, _| placed(scene, deed.clone())) {
+        Ok(leaf) => Some(audit::encode(&leaf)),
         Err(error) => {
-            return tracing::error!(
-                reason = error.message,
-                what,
-                "an operator's action is missing in the audit log"
-            );
+            let what = format!("{} {}", deed.action, deed.resource);
+            tracing::error!(reason = error.message, what, "a change is missing in the audit log");
+            None
         }
     };
+    let leaves: Vec<Bytes> = batch.iter().filter_map(encode).collect();
+    if leaves.is_empty() {
+        return;
+    }
     let mut told = false;
     // A node whose disk is nearly full still applies changes. It records them once there is room.
-    while let Err(failed) = member.audit.append(vec![leaf.clone()]).await {
+    while let Err(failed) = member.audit.append(leaves.clone()).await {
         if !std::mem::replace(&mut told, true) {
-            tracing::error!(
-                reason = failed.reason,
-                what,
-                "an operator's action waits for the audit log"
-            );
+            tracing::error!(reason = failed.reason, "changes wait for the audit log");
         }
         tokio::time::sleep(AGAIN).await;
     }
@@ -110,17 +121,17 @@ pub(crate) struct At {
 /// The entry for a change that `operators` or an approver signed and the cluster accepted; `None` for commands of other principals.
 pub(crate) fn change(
     command: &ParsedCommand,
-    operators: &Operators,
+    (operators, policies): (&Operators, &PolicySet),
     view: &impl View,
     at: At,
 ) -> Result<Option<v1::AuditLeaf>, Fault> {
     let name = |id: &Bytes| query::principal_name(view, id);
     let (action, resource, purpose) = match &command.payload {
-        Payload::Policies(set) => {
-            let files = set.sources.iter().map(|source| source.name.as_str());
-            let files = files.collect::<Vec<_>>().join(", ");
-            ("applyPolicies", format!("policies/{}", set.previous + 1), files)
-        }
+        Payload::Policies(set) => (
+            "applyPolicies",
+            format!("policies/{}", set.previous + 1),
+            crate::policy_changes::describe(policies, &set.sources),
+        ),
         Payload::Register(one) => {
             let groups = one.groups.join(", ");
             let what = format!("owner {}; groups {groups}; until {}", one.owner, date(one.expires_ms));

@@ -17,12 +17,13 @@ use symbolon_crypto::enc::sha256;
 use symbolon_custody::caller::Caller;
 use symbolon_custody::gate::{self, Scene, later_clock};
 use symbolon_policy::Action;
-use symbolon_state::approvals::grants;
+use symbolon_state::approvals::{Given, grants};
 use symbolon_state::records::PrincipalRecord;
 use symbolon_state::{Fault, Subject, query};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::limits::{RESPONSE_BYTES_MAX, WATCH_WAIT_MS_MAX};
+use symbolon_wire::rights::{EXTENSION_MARK, has_mark};
 use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -168,6 +169,7 @@ impl Answering<'_> {
                 return Ok(None);
             }
             let all = lock(&self.member.rights.attempts).shown(scene.log_time_ms);
+            let level = query::feature_level(scene.view)?;
             let (mut holders, mut shown) = (BTreeMap::new(), Vec::new());
             for attempt in all {
                 let Ok(id) = PrincipalId::parse(&attempt.holder) else {
@@ -185,11 +187,8 @@ impl Answering<'_> {
                     path: attempt.path.clone(),
                     folder: false,
                 };
-                let own = approvals.iter().filter(|given| given.approver.id == subject.id);
-                if !own
-                    .flat_map(|given| &given.approval.what)
-                    .any(|one| one.includes(&what))
-                    && !subject.is_related_to(&record.name, &record.owner)
+                if awaits_answer(scene, subject, &attempt, approvals)
+                    && !subject.is_related_to(record, level)
                     && could_approve(scene, subject, record, &what)
                 {
                     shown.push(v1::Attempt {
@@ -218,7 +217,10 @@ impl Answering<'_> {
             }
             loop {
                 for record in page.iter().filter(|one| request.name.is_empty() || is_named(one)) {
-                    let holder = holder(scene, subject, record)?;
+                    let mut holder = holder(scene, subject, record)?;
+                    if request.name.is_empty() {
+                        keep_active(scene, record, &mut holder.approvals)?;
+                    }
                     holders.extend(Some(holder).filter(|holder| is_named(record) || !holder.approvals.is_empty()));
                 }
                 match page.last().filter(|_| page.len() == PAGE) {
@@ -243,6 +245,45 @@ fn no_person() -> v1::Error {
         "this identity is a program's, and only people approve",
         next,
     )
+}
+
+/// Returns whether an approver's answer to this attempt would make a difference. `approvals` are those of its holder.
+fn awaits_answer(scene: &Scene<'_>, approver: &Subject, attempt: &v1::Attempt, approvals: &[Given]) -> bool {
+    let covers = |given: &&Given| {
+        let mut items = given.approval.what.iter();
+        items.any(|item| item.covers(&attempt.action, &attempt.path, false))
+    };
+    let mut covering = approvals.iter().filter(covers);
+    let is_own = |given: &Given| given.approver.id == approver.id;
+    if !has_mark(&attempt.purpose, EXTENSION_MARK) {
+        return !covering.any(is_own);
+    }
+    // Once the approval has expired, it is too late to extend it.
+    let expires_soon = |given: &Given| given.approval.expires_soon(later_clock(scene));
+    covering.clone().any(expires_soon) && !covering.any(|given| is_own(given) && !expires_soon(given))
+}
+
+/// Removes the approvals that do not count now, such as those of a suspended approver.
+fn keep_active(scene: &Scene<'_>, holder: &PrincipalRecord, approvals: &mut Vec<v1::Approval>) -> Result<(), Fault> {
+    if approvals.is_empty() {
+        return Ok(());
+    }
+    let id = PrincipalId::parse(&holder.id).map_err(|_| Fault::Broken {
+        rule: "a principal's record has a valid id",
+    })?;
+    let live = query::principal(scene.view, id, scene.log_time_ms)?;
+    let all_given = live.map(|holder| holder.approvals).unwrap_or_default();
+    approvals.retain_mut(|approval| {
+        let key = |approval: &v1::Approval| (approval.approver.clone(), approval.since_ms, approval.refused);
+        let Some(given) = all_given.iter().find(|given| key(&given.approval) == key(approval)) else {
+            return false;
+        };
+        approval
+            .what
+            .retain(|what| given.counts(scene.policies, holder, what, scene.log_time_ms));
+        !approval.what.is_empty()
+    });
+    Ok(())
 }
 
 fn could_approve(scene: &Scene<'_>, caller: &Subject, holder: &PrincipalRecord, what: &v1::Approved) -> bool {

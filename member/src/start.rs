@@ -114,6 +114,9 @@ pub enum StartError {
     /// Other nodes are in force, and this member starts anew among them.
     #[error("other nodes are in force")]
     Succeeded,
+    /// A later roster lacks this node.
+    #[error("operators have replaced this node: disable its service, and destroy its disk and its HSM token")]
+    Replaced,
     /// The token does not sign.
     #[error("the token does not sign the statement of this boot")]
     Sign,
@@ -524,7 +527,7 @@ async fn follow(member: Arc<Member>, mut happened: mpsc::UnboundedReceiver<Effec
             Effect::Deleted { .. }
             | Effect::Metadata { .. }
             | Effect::Changed(_)
-            | Effect::Flagged(_)
+            | Effect::Audited(_)
             | Effect::IssuerKeys
             | Effect::WentOn
             | Effect::Successor

@@ -15,6 +15,10 @@ pub fn status(member: &Member) -> v1::StatusReply {
     let raft = member.consensus.status();
     let standing = member.standing();
     let (state, reason) = match impaired(member, &standing) {
+        _ if member.is_removed() => (
+            "removed",
+            "operators have replaced this node, or declared it lost".to_owned(),
+        ),
         Some(why) => ("degraded", why),
         None => (standing.word(), standing.reason()),
     };

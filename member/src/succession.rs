@@ -15,12 +15,12 @@ use symbolon_consensus::{Durability, Standpoint};
 use symbolon_crypto::provider::{AwsLc, Provider};
 use symbolon_crypto::sign::Sign;
 use symbolon_state::entry::Kind;
-use symbolon_state::levels;
+use symbolon_state::{Clock, levels};
 use symbolon_store::{LocalOp, Store};
 use symbolon_wire::Code;
-use symbolon_wire::roster::Node;
+use symbolon_wire::roster::{Node, Roster};
 use symbolon_wire::rosters::Rosters;
-use symbolon_wire::statements::roster_signature;
+use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1;
 
 /// Local record: steps to later rosters that other nodes have shown, which this node's state may lack.
@@ -29,6 +29,8 @@ const TOLD: &[u8] = &[0x0d];
 const LINGERS: Duration = Duration::from_millis(250);
 /// How often a member looks whether others have shown it a later roster.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How long a proposal waits for clock readings of the staying nodes. A live node makes one every second.
+const LIVE_WITHIN: Duration = Duration::from_secs(4);
 
 /// What a member leaves to the next one of its boot.
 pub struct Legacy {
@@ -78,17 +80,83 @@ pub async fn learn(store: &Store, rosters: &Rosters, steps: &[v1::RosterStep]) -
     Ok(true)
 }
 
-/// Logs the next roster, which operators have signed.
+/// Logs the next roster, after checking the operators' signatures and that enough staying nodes are live.
 pub(crate) async fn propose(
     member: &Arc<Member>,
     client: &Client,
-    step: v1::RosterStep,
+    mut step: v1::RosterStep,
 ) -> Result<v1::Submitted, v1::Error> {
     submit::known(member, client)?;
     submit::higher_level(member, levels::SUCCESSION)?;
+    if is_logged(member, &step) {
+        return Ok(v1::Submitted {
+            index: member.shown.load().applied,
+            repeated: true,
+            outcome: Some(v1::Outcome::default()),
+            ..v1::Submitted::default()
+        });
+    }
+
+    let next = member.rosters.successor(&step, member.provider.as_ref());
+    let next = next.map_err(|invalid| error(Code::Conflict, invalid.to_string(), "symbolon status"))?;
+    let waiting = member.shown.load().successor.clone();
+    if waiting.is_some_and(|waiting| next.created_ms <= waiting.roster.created_ms) {
+        let message = "a later roster waits for its nodes already";
+        return Err(error(Code::Conflict, message, "symbolon status"));
+    }
+    if let Some(roster) = &mut step.roster {
+        // Nodes sign through the log. Whatever the sender has put here would only take space.
+        roster.nodes.clear();
+    }
+    await_staying_nodes(member, &next).await?;
+
     let submitted = submit::propose(member, Kind::Successor, step.encode_to_vec().into()).await?;
     submit::accepted(&submitted)?;
     Ok(submitted)
+}
+
+/// Returns whether this roster is in force already, or waits for its nodes: its sender did not get the first answer.
+fn is_logged(member: &Member, step: &v1::RosterStep) -> bool {
+    let hash = step.roster.as_ref().map(|roster| roster_hash(&roster.body));
+    let waiting = member.shown.load().successor.as_ref().map(|next| next.roster.hash);
+    hash.is_some() && (hash == Some(member.roster.hash) || hash == waiting)
+}
+
+/// Waits until the log has new clock readings from t of the nodes that stay, and fails if they do not come. This tells
+/// operators about a wrong node number immediately. Apply does not depend on it: see `symbolon_state::rosters`.
+async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::Error> {
+    let readings = || {
+        let clock = Clock::read(&ViewAdapter::new(&member.store.reader()));
+        clock
+            .map(|clock| clock.readings().to_vec())
+            .map_err(crate::release::broken)
+    };
+    let before = readings()?;
+    let mut staying = member.roster.indices();
+    staying.retain(|node| next.node(*node).is_some());
+    let needed = usize::from(member.roster.threshold);
+    let deadline = tokio::time::Instant::now() + LIVE_WITHIN;
+    loop {
+        let mut fresh = readings()?;
+        fresh.retain(|reading| !before.contains(reading));
+        let (live, silent): (Vec<u16>, Vec<u16>) = staying
+            .iter()
+            .partition(|node| fresh.iter().any(|reading| reading.node == u32::from(**node)));
+        // If fewer than t nodes stay at all, apply rejects the roster and says so.
+        if live.len() >= needed || silent.is_empty() {
+            return Ok(());
+        }
+        if tokio::time::Instant::now() >= deadline {
+            let silent: Vec<String> = silent.iter().map(u16::to_string).collect();
+            let message = format!(
+                "this change would leave too few working nodes: {needed} must stay, but node {} is down",
+                silent.join(" and ")
+            );
+            let next_step = "nothing was changed; check the node number with symbolon status";
+            return Err(error(Code::Conflict, message, next_step));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 /// Logs the signature of a node that joins. Anybody may bring it, so it is checked first.
@@ -191,6 +259,9 @@ impl Member {
     pub async fn hand_over(&self, begun: &Rosters) -> Result<(Rosters, Boot, Legacy), StartError> {
         self.stop().await;
         let rosters = known_rosters(&self.store, begun)?;
+        if rosters.newest().node(self.node).is_none() {
+            return Err(StartError::Replaced);
+        }
         let boot = self.boot.under(rosters.newest(), self.identity.as_ref())?;
         let legacy = Legacy {
             bars: self.consensus.bars(),

@@ -192,7 +192,11 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         Command::CheckConfig { config } => {
             tell(&Config::in_force(&config)?)?;
             let config = Config::read(&config)?;
-            let rosters = crate::rosters::of_member(&config).ok();
+            let rosters = match crate::rosters::known(&config) {
+                // The roster may not be there yet, which is a warning below.
+                Err(RunError::RosterFile { .. } | RunError::NoGenesis) => None,
+                known => known?,
+            };
             let elsewhere = rosters.and_then(|rosters| crate::run::looked_for_elsewhere(&config, rosters.newest()));
             for warning in config.missing().into_iter().chain(elsewhere) {
                 eprintln!("warning: {warning}");

@@ -120,9 +120,9 @@ fn json(code: StatusCode, body: String) -> impl IntoResponse {
     (code, [(header::CONTENT_TYPE, "application/json")], body)
 }
 
-/// 200 while the process does its work, serving or not; 503 once it is sealed, frozen, failed or superseded.
+/// 200 while the process does its work, serving or not; 503 once it is sealed, frozen, failed, superseded or removed.
 async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
-    let alive = member.standing().ended().is_none();
+    let alive = member.standing().ended().is_none() && !member.is_removed();
     json(
         if alive {
             StatusCode::OK

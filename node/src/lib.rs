@@ -14,6 +14,7 @@ mod http;
 mod key_file;
 mod lockdown;
 mod metrics;
+mod missed_rosters;
 mod newcomer;
 mod peers;
 mod pin;

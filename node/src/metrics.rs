@@ -25,7 +25,7 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "serving",
         "gauge",
         "1 while requests are answered",
-        u64::from(member.standing() == Standing::Serving),
+        u64::from(member.standing() == Standing::Serving && !member.is_removed()),
     );
     line("applied_index", "gauge", "Last log index applied", status.applied);
     line("accepted_index", "gauge", "Last log index accepted", status.accepted);

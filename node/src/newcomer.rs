@@ -5,21 +5,27 @@ use crate::config::Config;
 use crate::genesis::is_this_node;
 use crate::http;
 use crate::rosters;
-use crate::run::RunError;
+use crate::run::{self, RunError};
 use crate::stop::Stop;
-use crate::token::{Token, rng};
+use crate::token::{Token, random_secret, rng};
 use bytes::Bytes;
+use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_client::{Client, Identity, Options};
+use symbolon_crypto::sign::{SigningKey, VerifyingKey};
+use symbolon_wire::frame::CLOSED_SEALED;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::roster_signature;
 use symbolon_wire::v1;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 /// How often it asks.
 const EVERY: Duration = Duration::from_secs(1);
+/// Time for one handshake; it takes one at a time.
+const PROBE_WITHIN: Duration = Duration::from_secs(2);
 /// Its name while it is a stranger. Certificates show no name.
 const NAME: &str = "spiffe://symbolon.invalid/newcomer";
 
@@ -35,6 +41,10 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         let routes = http::of_waiting(config.node, "joining", waits);
         tokio::spawn(http::serve(routes, http.listen))
     });
+    // On the machine of the node that leaves, the port may still be taken.
+    let probes = answer_probes(config, &token)
+        .inspect_err(|error| tracing::warn!(%error, "operators cannot try this node's address"))
+        .ok();
     let found = loop {
         let connecting = Client::connect(cluster.clone(), None, Arc::clone(&identity), Options::default());
         let asked = async {
@@ -75,14 +85,30 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
             () = tokio::time::sleep(EVERY) => {}
         }
     };
-    if let Some(health) = health {
-        health.abort();
+    for task in health.into_iter().chain(probes) {
+        task.abort();
         // The port is free once the task has ended; its cancellation is expected.
-        let _ = health.await;
+        let _ = task.await;
     }
     let Some(found) = found else { return Ok(None) };
     rosters::keep(&config.data, &found)?;
     Ok(Some(found))
+}
+
+/// Proves this node's identity to whoever connects, and does nothing else. `symbolon node replace` tries its address so.
+fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunError> {
+    let identity = VerifyingKey::parse(&token.root.public_key(&token.identity)?).map_err(|_| RunError::BootKeys)?;
+    let leaf = run::leaf_since(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
+    let address = config.listen;
+    let socket = UdpSocket::bind(address).map_err(|reason| RunError::Listen { address, reason })?;
+    let endpoint = run::endpoint(&leaf, &random_secret()?, socket)?;
+    Ok(tokio::spawn(async move {
+        while let Some(incoming) = endpoint.accept().await {
+            if let Ok(Ok(connection)) = tokio::time::timeout(PROBE_WITHIN, incoming).await {
+                connection.close(CLOSED_SEALED.into(), b"it has not joined the cluster yet");
+            }
+        }
+    }))
 }
 
 /// Signs the next roster if it names this node as it is; says what the node waits for.

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use prost::Message;
 use quinn::{ClientConfig, Connection, Endpoint};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +34,9 @@ const HANDSHAKE: Duration = Duration::from_secs(2);
 const LEAD: Duration = Duration::from_millis(250);
 /// Size limit of a node's first message on a connection.
 const HELLO_BYTES_MAX: usize = 256 * 1024;
+
+/// Most addresses of unknown nodes that are remembered.
+const STRANGERS_MAX: usize = 8;
 
 /// One other node.
 struct Peer {
@@ -69,6 +72,8 @@ pub(crate) struct Peers {
     moved: std::sync::Mutex<BTreeMap<u16, SocketAddr>>,
     /// Hosts at which nodes may be that have moved.
     elsewhere: Vec<String>,
+    /// Where connections came from that claimed to be of a node which the roster does not name.
+    strangers: std::sync::Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Peers {
@@ -106,6 +111,7 @@ impl Peers {
             came_from: std::sync::Mutex::default(),
             moved: std::sync::Mutex::default(),
             elsewhere,
+            strangers: std::sync::Mutex::default(),
         };
         (peers, refusals)
     }
@@ -118,6 +124,24 @@ impl Peers {
     /// The same for a boot that this node cannot check: it may have moved under a roster that this one has missed.
     pub(crate) fn may_be_at(&self, node: u16, address: SocketAddr) {
         lock(&self.came_from).entry(node).or_insert(address);
+    }
+
+    /// Remembers the address of an unknown node: it may have joined under a roster that this node has missed.
+    pub(crate) fn note_stranger(&self, address: SocketAddr) {
+        let mut strangers = lock(&self.strangers);
+        if strangers.len() < STRANGERS_MAX {
+            strangers.insert(address);
+        }
+    }
+
+    /// Returns the addresses of unknown nodes since the last call.
+    pub(crate) fn take_strangers(&self) -> BTreeSet<SocketAddr> {
+        std::mem::take(&mut lock(&self.strangers))
+    }
+
+    /// Passes steps to a later roster on to the member, which verifies them.
+    pub(crate) fn show_rosters(&self, steps: Vec<v1::RosterStep>) {
+        *lock(&self.shown) = steps;
     }
 
     async fn connection(&self, node: u16) -> Option<Connection> {

@@ -131,13 +131,13 @@ pub(crate) enum RunError {
 
 impl RunError {
     /// Whether another start can only do harm: the token counts wrong PINs, and a copy may take the first process's place once
-    /// that is restarted.
+    /// that is restarted. For a replaced node, it is useless.
     pub(crate) fn is_final(&self) -> bool {
         use symbolon_hsm::RootError::{LastTry, PinLocked, WrongPin};
         matches!(
             self,
             Self::Token(TokenError::Root(WrongPin { .. } | LastTry { .. } | PinLocked { .. }))
-                | Self::Member(StartError::Copy { .. })
+                | Self::Member(StartError::Copy { .. } | StartError::Replaced)
         )
     }
 }
@@ -293,8 +293,17 @@ fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tl
 /// they begin with the roster, and hold whatever this machine's clock shows now.
 pub(crate) fn leaf(roster: &Roster, token: &Token, node: u16, tls_key: &SigningKey) -> Result<tls::Identity, RunError> {
     let identity = &roster.node(node).ok_or(RunError::OtherIdentity(node))?.identity;
+    leaf_since(roster.created_ms / 1000, identity, token, tls_key)
+}
+
+/// The same for a node with this identity key, valid from `from_s` on.
+pub(crate) fn leaf_since(
+    from_s: u64,
+    identity: &symbolon_crypto::sign::VerifyingKey,
+    token: &Token,
+    tls_key: &SigningKey,
+) -> Result<tls::Identity, RunError> {
     let pkcs8 = tls_key.to_pkcs8_der().map_err(|_| RunError::BootKeys)?;
-    let from_s = roster.created_ms / 1000;
     let sign = |message: &[u8]| token.root.sign(&token.identity, message).ok();
     let to_s = from_s.max(clocks::wall_ms() / 1000) + LEAF_S;
     Ok(tls::node_leaf(pkcs8.expose(), identity, &sign, from_s, to_s)?)
@@ -447,6 +456,9 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let begun = Arc::new(Rosters::since(known.genesis().clone()));
     let rosters = newest(&store, &begun, known)?;
     let roster = rosters.newest();
+    if roster.node(config.node).is_none() {
+        return Err(StartError::Replaced.into());
+    }
     let signer = Signer {
         cluster: roster.cluster,
         node: config.node,
@@ -561,6 +573,8 @@ impl Site {
         }
         tasks.spawn(copies::serve(Arc::clone(&member), config.data.clone()));
         tasks.spawn(announce_standing(Arc::clone(&member)));
+        let (peers, genesis) = (Arc::clone(&server.peers), self.begun.genesis().hash);
+        tasks.spawn(crate::missed_rosters::watch(Arc::clone(&member), peers, genesis));
         tracing::info!(node = member.node, boot = member.boot.signer.boot_counter, roster = member.roster.version, listen = %config.listen, token = member.token, group = tls::GROUP, "started");
         let token = Arc::clone(self.unsealing.token());
         let back = token_probe::watch(Arc::clone(&member), token, config.token.patience());

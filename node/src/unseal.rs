@@ -202,8 +202,9 @@ impl UnsealKeys for Unsealing {
             return None;
         }
         // A file that cannot be read is reported when it is needed.
-        let newest = KeyFile::read(&self.data).ok().and_then(|mut file| file.quorums.pop());
-        let Some(newest) = newest else {
+        let file = KeyFile::read(&self.data).ok();
+        let token_alone = file.as_ref().is_some_and(|file| file.state_key.is_some());
+        let Some(newest) = file.and_then(|mut file| file.quorums.pop()) else {
             return Some(v1::UnsealStatus::default());
         };
         let confirmed = confirmed(&newest, &self.inner());
@@ -217,6 +218,7 @@ impl UnsealKeys for Unsealing {
             generation: newest.keys.generation,
             needed: newest.keys.needed.into(),
             holders: holders.collect(),
+            token_alone,
         })
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn mismatch(expression: &Expr, claims: &[(String, String)]) -> Option
                 (
                     name,
                     wanted.to_owned(),
-                    found(name).is_some_and(|found| found == wanted),
+                    found(name).is_some_and(|found| found == wanted) || found(&format!("{name}[{wanted}]")).is_some(),
                 )
             }
             ExprKind::Like { expr, pattern } => {
@@ -58,6 +58,9 @@ pub(crate) fn mismatch(expression: &Expr, claims: &[(String, String)]) -> Option
         match found(name) {
             _ if fits => None,
             Some(found) => Some(format!("the job's {name} is {found}, not {wanted}")),
+            None if claims.iter().any(|(claim, _)| claim.starts_with(&format!("{name}["))) => {
+                Some(format!("the job's list {name} lacks {wanted}"))
+            }
             None => Some(format!("the job has no {name}; {wanted} is needed")),
         }
     })

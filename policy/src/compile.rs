@@ -62,6 +62,17 @@ pub(crate) struct CheckedSource {
     pub(crate) policies: Vec<Arc<Checked>>,
 }
 
+impl CheckedSource {
+    /// Returns whether it was compiled from a source with this name and text.
+    pub(crate) fn is_from(&self, name: &str, text: &str) -> bool {
+        self.text_hash == text_hash(name, text)
+    }
+}
+
+fn text_hash(name: &str, text: &str) -> [u8; 32] {
+    FieldHash::new(name).field(text.as_bytes()).finish()
+}
+
 /// Checked sources by name.
 pub(crate) type CheckedSources = BTreeMap<String, CheckedSource>;
 
@@ -88,8 +99,7 @@ pub(crate) fn check(
     let mut fresh: Vec<Parsed<'_>> = Vec::new();
     let mut problems = Vec::new();
     for (source, lines) in ordered.iter().zip(&lines) {
-        let mut hash = FieldHash::new(&source.name);
-        let text_hash = hash.field(source.text.as_bytes()).finish();
+        let text_hash = text_hash(&source.name, &source.text);
         let checked = match known.get(&source.name).filter(|known| known.text_hash == text_hash) {
             Some(known) => {
                 count += known.policies.len();

@@ -122,6 +122,17 @@ impl PolicySet {
         })
     }
 
+    /// Returns the names of its sources.
+    pub fn source_names(&self) -> impl Iterator<Item = &str> {
+        self.sources.keys().map(String::as_str)
+    }
+
+    /// Returns whether the source of this name has this text; `None` if there is no such source.
+    #[must_use]
+    pub fn has_source(&self, name: &str, text: &str) -> Option<bool> {
+        self.sources.get(name).map(|source| source.is_from(name, text))
+    }
+
     /// `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`, the sources in ascending order of names.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {

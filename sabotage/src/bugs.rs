@@ -92,6 +92,9 @@ bugs! {
     "An approval counts after its end."
     ApprovalNeverEnds "approval-never-ends" at "state/src/approvals.rs" breaks "the claims about approvals"
         Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    "Suspending an approver lifts that approver's refusal."
+    SuspensionLiftsRefusal "suspension-lifts-refusal" at "state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "custody/tests/approvals.rs" "approvals::suspending_an_approver_does_not_lift_their_refusal";
     "An agent's owner approves for it."
     OwnerApproves "owner-approves" at "state/src/approvals.rs" breaks "the claims about approvals"
         Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
@@ -220,6 +223,9 @@ bugs! {
     "A roster is taken although fewer than t nodes stay."
     TooFewStay "too-few-stay" at "state/src/rosters.rs" breaks "any t nodes open everything"
         Fails "state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
+    "A working node is given up although a staying node is dead."
+    DeadNodesStay "dead-nodes-stay" at "state/src/rosters.rs" breaks "any t nodes open everything"
+        Fails "state/tests/succession.rs" "succession::a_working_node_is_not_given_up_while_a_staying_node_is_dead";
     "A roster brings back a lost node."
     LostNodeReturns "lost-node-returns" at "state/src/rosters.rs" breaks "no seat counts twice"
         Fails "state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
@@ -433,6 +439,9 @@ bugs! {
     "A ciphertext is not compared with the record hash that t nodes vouch for."
     BodyUnchecked "body-unchecked" at "client/src/read/opening.rs" breaks "claim 5"
         Fails "client/tests/read.rs" "read::a_wrong_body_is_named_and_another_node_gives_the_right_one";
+    "A read asks for the latest version until the nodes happen to agree on it."
+    ReadChasesLatest "read-chases-latest" at "client/src/read/rounds.rs" breaks "a busy secret can be read across regions"
+        Found "sim/tests/distant.rs" "distant::a_reader_that_chases_the_latest_version_of_a_busy_secret_starves";
     "t equal answers are enough, although another shows a later state."
     LowerVersion "lower-version" at "client/src/round.rs" breaks "reads and writes of one secret are linearizable"
         Fails "client/src/round.rs" "round::tests::t_equal_answers_do_not_outvote_one_from_a_later_state";

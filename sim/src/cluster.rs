@@ -11,6 +11,7 @@ use crate::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use symbolon_custody::fragments::HolderError;
 use symbolon_member::{Member, StartError};
 use symbolon_state::testing::NodeKeys;
 use symbolon_store::MemoryDisk;
@@ -196,7 +197,12 @@ impl Cluster {
 
     /// Keeps the reason why a node does not start. One that was replaced need not.
     fn failed(&self, node: u16, reason: BootError) {
-        if self.nodes().contains(&node) {
+        // It may learn of its replacement before the operator does.
+        let is_replaced = matches!(
+            reason,
+            BootError::Start(StartError::Replaced) | BootError::Holder(HolderError::NotInRoster { .. })
+        );
+        if self.nodes().contains(&node) && !is_replaced {
             lock(&self.troubles).push(RunError::Boot { node, reason });
         }
     }

@@ -31,6 +31,7 @@ mod clock;
 pub mod clocks;
 mod cluster;
 mod dice;
+pub mod distant;
 mod error;
 mod faces;
 pub mod faults;

@@ -150,7 +150,7 @@ pub fn play(seed: u64, scenario: Scenario, bug: Option<Bug>) -> Result<Played, R
 }
 
 /// The leader, and the followers in ascending order, once all nodes agree on the leader and have one log.
-async fn parts(cluster: &Cluster) -> Option<(u16, Vec<u16>)> {
+pub(crate) async fn parts(cluster: &Cluster) -> Option<(u16, Vec<u16>)> {
     let mut found = None;
     let settled = |cluster: &Cluster| {
         let members = cluster.members();

@@ -10,6 +10,7 @@
 mod boots;
 mod campaign;
 mod clocks;
+mod distant;
 mod fences;
 mod held_back;
 mod losses;

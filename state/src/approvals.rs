@@ -2,14 +2,14 @@
 //! see how many there are (docs/contributing/design/approvals.md).
 
 use crate::access::{Access, Subject};
+use crate::clock::Clock;
 use crate::commands::Refusal;
 use crate::records::PrincipalRecord;
 use crate::view::{Fault, Records, View, load, store};
-use crate::{keys, query};
+use crate::{keys, levels, query};
 use prost::Message;
-use std::collections::BTreeSet;
 use symbolon_policy::{Action, Approving, Decision, PolicySet, PrincipalKind, Rights};
-use symbolon_wire::ids::PrincipalId;
+use symbolon_wire::ids::{self, PrincipalId};
 use symbolon_wire::limits::TEXT_BYTES_MAX;
 use symbolon_wire::path::Path;
 use symbolon_wire::rights::{APPROVALS_BYTES_MAX, APPROVED_MAX, MINUTES_MAX};
@@ -25,13 +25,47 @@ pub const APPROVABLE: [Action; 6] = [
     Action::Destroy,
 ];
 
-/// An approval or refusal that has not ended, with its approver, who is live.
+/// An approval or refusal that has not expired, with its approver.
 #[derive(Debug, Clone)]
 pub struct Given {
     /// As it was signed.
     pub approval: v1::Approval,
-    /// As registered now.
+    /// As registered now. The approver of a refusal may be suspended or expired; all others are live.
     pub approver: Subject,
+    /// The feature level in force, which selects the rules for counting it.
+    level: u32,
+}
+
+impl Given {
+    /// Returns whether this approval or refusal counts for `holder` doing `what` at this log time. The approver is checked
+    /// for this very secret, because an approved folder may contain secrets that they may not approve.
+    #[must_use]
+    pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, what: &v1::Approved, now_ms: u64) -> bool {
+        let (since_ms, minutes) = term(&self.approval);
+        let may_approve_at = |time_ms| {
+            self.approver
+                .may_approve(policies, &holder.name, what, (time_ms, minutes))
+                .allowed()
+        };
+        let is_strict = self.level >= levels::STRICT_APPROVALS;
+        // One operator is enough for a suspension, so a suspension must not lift a refusal.
+        let ignores_suspension = is_strict && self.approval.refused;
+        #[cfg(feature = "sabotage")]
+        let ignores_suspension = ignores_suspension && !symbolon_sabotage::Bug::SuspensionLiftsRefusal.on();
+        if ignores_suspension {
+            return may_approve_at(since_ms);
+        }
+        !self.approver.is_related_to(holder, self.level)
+            && self.approver.suspension(&what.path, now_ms).is_none()
+            && may_approve_at(since_ms)
+            && (!is_strict || may_approve_at(now_ms))
+    }
+
+    /// Returns whether both come from one person, who may have several identities.
+    fn is_by_same_person(&self, other: &Self) -> bool {
+        let (own, other) = (&self.approver.record, &other.approver.record);
+        person(&own.owner) == person(&other.owner) || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
+    }
 }
 
 /// What approvers say about one request.
@@ -48,7 +82,7 @@ pub fn grants(record: &PrincipalRecord) -> Result<v1::Grants, Fault> {
     v1::Grants::decode(record.grants.clone()).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })
 }
 
-/// Those of a holder's approvals that count at this time.
+/// Returns the approvals and refusals of a holder that have not expired at this time.
 pub(crate) fn given(view: &(impl View + ?Sized), holder: &PrincipalRecord, now_ms: u64) -> Result<Vec<Given>, Fault> {
     #[cfg(feature = "sabotage")]
     let now_ms = if symbolon_sabotage::Bug::ApprovalNeverEnds.on() {
@@ -56,20 +90,70 @@ pub(crate) fn given(view: &(impl View + ?Sized), holder: &PrincipalRecord, now_m
     } else {
         now_ms
     };
+    let approvals = grants(holder)?.approvals;
+    if approvals.is_empty() {
+        return Ok(Vec::new());
+    }
+    let level = query::feature_level(view)?;
     let mut given = Vec::new();
-    for approval in grants(holder)?
-        .approvals
-        .into_iter()
-        .filter(|one| one.until_ms > now_ms)
-    {
+    for approval in approvals {
         let id = PrincipalId::parse(&approval.approver).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })?;
-        given.extend(query::live(view, id, now_ms)?.map(|approver| Given { approval, approver }));
+        let approver = if approval.refused && level >= levels::STRICT_APPROVALS {
+            refuser(view, id, &approval)?
+        } else if approval.until_ms > now_ms {
+            query::live(view, id, now_ms)?
+        } else {
+            None
+        };
+        given.extend(approver.map(|approver| Given {
+            approval,
+            approver,
+            level,
+        }));
     }
     Ok(given)
 }
 
+/// Returns the author of a refusal while it holds. It expires by log time alone, so that a fast clock permits nothing.
+/// Before that, only the removal of its author lifts it, which takes as many signatures as a registration.
+fn refuser(view: &(impl View + ?Sized), id: PrincipalId, refusal: &v1::Approval) -> Result<Option<Subject>, Fault> {
+    if refusal.until_ms <= Clock::read(view)?.log_time_ms() {
+        return Ok(None);
+    }
+    let record = load::<PrincipalRecord>(view, &keys::principal(id))?;
+    record
+        .filter(|record| !record.removed)
+        .map(Subject::from_record)
+        .transpose()
+}
+
 fn person(text: &str) -> String {
     text.trim().to_ascii_lowercase()
+}
+
+/// Returns `ada` for `ada`, `ada@acme.example` and `spiffe://acme/operator/ada`.
+fn short_name(text: &str) -> String {
+    let last_segment = text.rsplit('/').next().unwrap_or(text);
+    person(last_segment.split('@').next().unwrap_or(last_segment))
+}
+
+/// Returns whether both have a name or an owner in common.
+fn share_name_or_owner(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
+    let second_names = [person(&second.name), person(&second.owner)];
+    second_names.contains(&person(&first.name)) || second_names.contains(&person(&first.owner))
+}
+
+/// Returns whether both are one person, or one owns the other. An operator's own `owner` is always their SPIFFE ID, but
+/// agents are registered with owners such as `ada` or `ada@acme.example`.
+fn are_related(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
+    let owns = |owner: &PrincipalRecord, owned: &PrincipalRecord| {
+        let is_human = matches!(
+            ids::PrincipalKind::from_number(owner.kind),
+            Some(ids::PrincipalKind::Operator | ids::PrincipalKind::Person)
+        );
+        is_human && short_name(&owner.name) == short_name(&owned.owner)
+    };
+    share_name_or_owner(first, second) || owns(first, second) || owns(second, first)
 }
 
 impl Subject {
@@ -79,16 +163,17 @@ impl Subject {
         matches!(self.kind, PrincipalKind::Person | PrincipalKind::Operator)
     }
 
-    /// Whether both are one, one owns the other, or they have one owner.
+    /// Returns whether both are the same, one owns the other, or they have the same owner, by the rules of this feature level.
     #[must_use]
-    pub fn is_related_to(&self, name: &str, owner: &str) -> bool {
+    pub fn is_related_to(&self, other: &PrincipalRecord, level: u32) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OwnerApproves.on() {
-            return self.record.name == name;
+            return self.record.name == other.name;
         }
-        [&self.record.name, &self.record.owner]
-            .iter()
-            .any(|own| [person(name), person(owner)].contains(&person(own)))
+        match level >= levels::STRICT_APPROVALS {
+            true => are_related(&self.record, other),
+            false => share_name_or_owner(&self.record, other),
+        }
     }
 
     /// Whether the policies let it approve this for a holder, at this log time and for so many minutes.
@@ -124,19 +209,17 @@ impl Subject {
 }
 
 impl<'a> Access<'a> {
-    /// Each approver must still be allowed to approve this very secret: a folder may hold some that are not theirs.
+    /// Returns the approvals and refusals that count for this request.
     #[must_use]
     pub fn counted(&self, policies: &PolicySet) -> Counted<'a> {
-        let (mut counted, mut people) = (Counted::default(), BTreeSet::new());
-        let (holder, action, path) = (&self.subject.record, self.action.name(), self.path.unwrap_or_default());
-        for Given { approval, approver } in &self.subject.approvals {
-            let covers = approval.what.iter().any(|one| one.covers(action, path, self.folder));
+        let (action, path) = (self.action.name(), self.path.unwrap_or_default());
+        let mut approvers: Vec<&Given> = Vec::new();
+        for given in &self.subject.approvals {
+            let approved = &given.approval.what;
+            let covers = approved.iter().any(|item| item.covers(action, path, self.folder));
             #[cfg(feature = "sabotage")]
             let covers = covers || symbolon_sabotage::Bug::ApprovalCoversAll.on();
-            if !covers
-                || approver.is_related_to(&holder.name, &holder.owner)
-                || approver.suspension(path, self.log_time_ms).is_some()
-            {
+            if !covers {
                 continue;
             }
             let what = v1::Approved {
@@ -144,24 +227,24 @@ impl<'a> Access<'a> {
                 path: path.to_owned(),
                 folder: self.folder,
             };
-            if !approver
-                .may_approve(policies, &holder.name, &what, term(approval))
-                .allowed()
-            {
+            if !given.counts(policies, &self.subject.record, &what, self.log_time_ms) {
                 continue;
             }
-            if approval.refused {
+            if given.approval.refused {
                 return Counted {
                     yes: Vec::new(),
-                    no: Some(approval),
+                    no: Some(&given.approval),
                 };
             }
-            let is_another = people.insert(person(&approver.record.owner));
+            let is_another = !approvers.iter().any(|earlier| earlier.is_by_same_person(given));
             #[cfg(feature = "sabotage")]
             let is_another = is_another || symbolon_sabotage::Bug::ApproverCountsTwice.on();
-            counted.yes.extend(is_another.then_some(approval));
+            approvers.extend(is_another.then_some(given));
         }
-        counted
+        Counted {
+            yes: approvers.into_iter().map(|given| &given.approval).collect(),
+            no: None,
+        }
     }
 }
 
@@ -191,11 +274,12 @@ pub(crate) fn apply(
         )
         .next("symbolon agent list")));
     };
+    let level = query::feature_level(records)?;
     let mut grants = grants(&holder)?;
     grants.approvals.retain(|one| one.until_ms > now_ms);
     let changed = check_form(command).and_then(|()| match command.until_ms {
         0 => withdraw(&mut grants, author, command),
-        _ => give(&mut grants, policies, (author, &holder), command, now_ms),
+        _ => give(&mut grants, policies, (author, &holder), command, now_ms, level),
     });
     if changed.is_ok() {
         grants.revision += 1;
@@ -265,6 +349,7 @@ fn give(
     (author, holder): (&Subject, &PrincipalRecord),
     command: &v1::ApproveAccess,
     now_ms: u64,
+    level: u32,
 ) -> Result<(), Refusal> {
     let name = &author.record.name;
     if !author.is_approver() {
@@ -272,7 +357,7 @@ fn give(
         return Err(Refusal::new(Code::Denied, told)
             .next("an operator registers a person: symbolon agent register --kind person"));
     }
-    if author.is_related_to(&holder.name, &holder.owner) {
+    if author.is_related_to(holder, level) {
         return Err(
             Refusal::new(Code::Denied, format!("{name} may not approve for {}", holder.name))
                 .because(vec![format!(

@@ -263,7 +263,13 @@ impl Machine {
             }
             Err(refusal) => (refusal.outcome(), Vec::new()),
         };
-        effects.extend(secrets::flagged(self, place, &author, &command, outcome.code));
+        effects.extend(secrets::audit_entry(
+            self,
+            place,
+            &author,
+            &command,
+            (outcome.code, &effects),
+        ));
         let done = Done {
             body_hash: Bytes::copy_from_slice(&body_hash),
             outcome: outcome.encode_to_vec().into(),

@@ -45,6 +45,13 @@ pub const SUCCESSION: u32 = 8;
 /// The level from which people are registered and approve, suspensions cover a part or a time, and policies see both.
 pub const APPROVALS: u32 = 9;
 
+/// The level from which a refusal outlasts its approver's suspension, an approval expires with the permission to approve,
+/// and an approver is recognized by the last part of their name.
+pub const STRICT_APPROVALS: u32 = 10;
+
+/// The level from which the nodes that leave are lost only after t staying nodes have signed the next roster.
+pub const SAFE_REPLACEMENT: u32 = 10;
+
 /// The level of the next build, in tests of rolling upgrades. From it on, a write destroys the version
 /// [`NEXT_VERSIONS_KEPT`] before it, unless the secret's settings set a limit.
 #[cfg(feature = "sabotage")]

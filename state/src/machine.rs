@@ -89,8 +89,8 @@ pub enum Effect {
         /// The version.
         version: u64,
     },
-    /// A policy flags this change; the node completes the entry, and records it.
-    Flagged(Box<v1::AuditLeaf>),
+    /// The audit entry for a change of a secret. The node completes it, and records it.
+    Audited(Box<v1::AuditLeaf>),
     /// An approver has settled attempts of this holder: approved them, or refused.
     Settled {
         /// The holder's id.
@@ -302,7 +302,9 @@ impl Machine {
                 };
                 return Ok(applied);
             }
-            Some(Kind::SuccessorSigned) => self.decoded(payload, |m, msg| m.successor_signed(records, &msg))?,
+            Some(Kind::SuccessorSigned) => {
+                self.decoded(payload, |m, msg| m.successor_signed(records, entry.index, &msg))?
+            }
             None => Vec::new(),
         };
         Ok(Applied {

@@ -1,5 +1,6 @@
-//! Rosters after the one with which a cluster began. Operators sign the next one, and from then on the nodes that leave are lost.
-//! Once each of its nodes has signed too, it is in force, from one log index on and for all nodes alike.
+//! Rosters after the one with which a cluster began. Operators sign the next one, and then its nodes do. The nodes that leave
+//! are lost once t staying nodes have signed. With the last signature the roster is in force, from one log index on and for all
+//! nodes alike.
 
 use crate::clock::Clock;
 use crate::commands::Refusal;
@@ -143,7 +144,7 @@ impl Machine {
         self.successor.as_ref()
     }
 
-    /// Takes the next roster, which the operators have signed: the nodes that leave are lost from now on.
+    /// Takes the next roster, which the operators have signed.
     pub(crate) fn succeed(
         &mut self,
         records: &mut dyn Records,
@@ -186,26 +187,44 @@ impl Machine {
             return refused(why);
         }
         store(records, keys::roster(next.version), &step);
-        let leaving = self
+        self.successor = Some(Successor { step, roster: next });
+        let mut effects = self.lose_leaving_nodes(records, log_index);
+        effects.push(Effect::Successor);
+        Ok(Ok(effects))
+    }
+
+    /// Declares the leaving nodes lost if t staying nodes have signed the next roster. A node signs only after it has
+    /// applied that roster, so these signatures prove that enough nodes are live, whenever the operators signed.
+    fn lose_leaving_nodes(&mut self, records: &mut dyn Records, log_index: u64) -> Vec<Effect> {
+        let Some(next) = &self.successor else {
+            return Vec::new();
+        };
+        let unsigned = next.unsigned();
+        let (staying, leaving): (Vec<u16>, Vec<u16>) = self
             .roster
             .indices()
             .into_iter()
-            .filter(|node| next.node(*node).is_none());
-        let mut effects = Vec::new();
-        for node in leaving.filter(|node| !self.lost.contains(node)).collect::<Vec<_>>() {
-            store(records, keys::lost(node), &Lost { log_index });
-            self.lost.insert(node);
-            effects.push(Effect::Lost { node });
+            .filter(|node| !self.lost.contains(node))
+            .partition(|node| next.roster.node(*node).is_some());
+        let live = staying.iter().filter(|node| !unsigned.contains(node)).count();
+        let must_wait = self.level >= levels::SAFE_REPLACEMENT && live < usize::from(self.roster.threshold);
+        #[cfg(feature = "sabotage")]
+        let must_wait = must_wait && !symbolon_sabotage::Bug::DeadNodesStay.on();
+        if must_wait {
+            return Vec::new();
         }
-        effects.push(Effect::Successor);
-        self.successor = Some(Successor { step, roster: next });
-        Ok(Ok(effects))
+        for node in &leaving {
+            store(records, keys::lost(*node), &Lost { log_index });
+        }
+        self.lost.extend(&leaving);
+        leaving.into_iter().map(|node| Effect::Lost { node }).collect()
     }
 
     /// Takes a node's signature of the next roster. The last one puts it in force.
     pub(crate) fn successor_signed(
         &mut self,
         records: &mut dyn Records,
+        log_index: u64,
         signed: &v1::SuccessorSigned,
     ) -> Result<Vec<Effect>, Fault> {
         let (Some(next), Some(by)) = (&mut self.successor, &signed.signature) else {
@@ -215,7 +234,10 @@ impl Machine {
         let valid = next.is_signed_by(by, self.provider.as_ref());
         #[cfg(feature = "sabotage")]
         let valid = valid || symbolon_sabotage::Bug::RosterUnsigned.on();
-        if signed.version != next.roster.version || !waits || !valid {
+        // A node that was lost after it signed would leave too few fragments. Operators must sign another roster.
+        let names_lost_node = self.lost.iter().any(|node| next.roster.node(*node).is_some());
+        let is_outdated = self.level >= levels::SAFE_REPLACEMENT && names_lost_node;
+        if signed.version != next.roster.version || !waits || !valid || is_outdated {
             return Ok(Vec::new());
         }
         if let Some(roster) = &mut next.step.roster {
@@ -224,8 +246,10 @@ impl Machine {
         }
         store(records, keys::roster(next.roster.version), &next.step);
         let (step, open) = (next.step.clone(), !next.unsigned().is_empty());
+        let mut effects = self.lose_leaving_nodes(records, log_index);
         if open {
-            return Ok(vec![Effect::Successor]);
+            effects.push(Effect::Successor);
+            return Ok(effects);
         }
         let broken = Fault::Broken {
             rule: "a roster that all have signed follows the newest",
@@ -243,7 +267,8 @@ impl Machine {
         clock.count_nodes_of(&self.roster);
         clock.write(records);
         issuers::forget_others(records, &self.roster)?;
-        Ok(vec![Effect::Succeeded])
+        effects.push(Effect::Succeeded);
+        Ok(effects)
     }
 }
 

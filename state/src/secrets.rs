@@ -229,16 +229,17 @@ fn decide(
     }
 }
 
-/// The audit entry for a change of a secret that a policy flags with `@alert`. Other changes leave only their look-ups there.
-pub(crate) fn flagged(
+/// Returns the audit entry for a change of a secret: one that was applied with these effects, or one that a policy with
+/// `@alert` has refused with this code.
+pub(crate) fn audit_entry(
     machine: &Machine,
     place: LogPosition<'_>,
     author: &Subject,
     command: &ParsedCommand,
-    code: u32,
+    (code, effects): (u32, &[Effect]),
 ) -> Option<Effect> {
     use v1::command_body::Payload;
-    let (action, path, cas) = match Some(&command.payload).filter(|_| machine.policies.has_alerts())? {
+    let (action, path, cas) = match &command.payload {
         Payload::Put(put) => (Action::Write, &put.path, Some(put.cas)),
         Payload::Delete(named) => (Action::Delete, &named.path, None),
         Payload::Undelete(named) => (Action::Undelete, &named.path, None),
@@ -246,24 +247,39 @@ pub(crate) fn flagged(
         Payload::Metadata(change) => (Action::WriteMetadata, &change.path, None),
         _ => return None,
     };
-    let decision = decide(machine, place, author, (action, path), cas);
-    let alerts = Vec::from_iter(decision.alerts().iter().take(4).map(|text| format!("{ALERT}{text}")));
-    (!alerts.is_empty() && (code == 0 || !decision.allowed())).then(|| {
-        Effect::Flagged(Box::new(v1::AuditLeaf {
-            log_time_ms: place.now_ms,
-            state_index: place.index,
-            principal: author.record.id.clone(),
-            principal_name: author.record.name.clone(),
-            action: action.name().to_owned(),
-            resource: path.clone(),
-            allowed: code == 0,
-            outcome: Code::from_number(code).map_or("allowed", Code::title).to_owned(),
-            code,
-            policies: alerts,
-            request_hash: Bytes::copy_from_slice(&command.body_hash()),
-            ..v1::AuditLeaf::default()
-        }))
-    })
+    let decide = || decide(machine, place, author, (action, path), cas);
+    let decision = machine.policies.has_alerts().then(decide);
+    let alerts = decision.iter().flat_map(|decision| decision.alerts().iter().take(4));
+    let mut lines: Vec<String> = alerts.map(|text| format!("{ALERT}{text}")).collect();
+    if code != 0 && (lines.is_empty() || decision.is_some_and(|decision| decision.allowed())) {
+        return None;
+    }
+    let versions = effects.iter().find_map(|effect| match effect {
+        Effect::Changed(change) => Some(change.versions.as_slice()),
+        _ => None,
+    });
+    let versions = versions.unwrap_or_default();
+    let version = versions.iter().copied().max().unwrap_or_default();
+    if let Some(lowest) = versions.iter().min().filter(|_| versions.len() > 1) {
+        lines.push(format!("{} versions from {lowest} to {version}", versions.len()));
+    }
+    let signer = command.signatures.first();
+    Some(Effect::Audited(Box::new(v1::AuditLeaf {
+        log_time_ms: place.now_ms,
+        state_index: place.index,
+        principal: author.record.id.clone(),
+        principal_name: author.record.name.clone(),
+        client_key: signer.map_or_else(Bytes::new, |signer| Bytes::copy_from_slice(&signer.key)),
+        action: action.name().to_owned(),
+        resource: path.clone(),
+        version,
+        allowed: code == 0,
+        outcome: Code::from_number(code).map_or("allowed", Code::title).to_owned(),
+        code,
+        policies: lines,
+        request_hash: Bytes::copy_from_slice(&command.body_hash()),
+        ..v1::AuditLeaf::default()
+    })))
 }
 
 /// Asks the policies. `cas`, for a write: whether its author states the version that it follows.

@@ -76,7 +76,7 @@ fn confirm(world: &mut World, position: usize, index: u64) {
 fn a_roster_is_in_force_once_each_of_its_nodes_has_signed() {
     let mut scene = Scene::new();
     let applied = scene.replace("region-3");
-    assert_eq!(applied.effects, [Effect::Lost { node: 3 }, Effect::Successor]);
+    assert_eq!(applied.effects, [Effect::Successor]);
     let by_another = scene.world.successor_signed(1, &scene.joining.identity).encode_to_vec();
     let applied = scene.world.apply(Kind::SuccessorSigned.number(), by_another.into());
     assert_eq!(applied.effects, [], "this is not the key of node 1");
@@ -86,7 +86,7 @@ fn a_roster_is_in_force_once_each_of_its_nodes_has_signed() {
     let machine = &scene.world.machine;
     assert_eq!(machine.successor().unwrap().unsigned(), [2]);
     assert_eq!(machine.epochs().newest().roster.version, 0);
-    assert_eq!(scene.sign(2), [Effect::Succeeded]);
+    assert_eq!(scene.sign(2), [Effect::Lost { node: 3 }, Effect::Succeeded]);
     let machine = &scene.world.machine;
     assert!(machine.successor().is_none());
     let epochs = machine.epochs();
@@ -163,6 +163,8 @@ fn rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused() {
             let entry = scene.joining.entry(4, "region-3");
             let step = scene.world.successor(&[3], vec![entry]);
             scene.propose(&step);
+            scene.sign(1);
+            scene.sign(2);
             scene.world.now_ms += 2;
             let node = scene.world.roster.node(3).unwrap().to_message();
             scene.world.successor(&[3], vec![node])
@@ -181,6 +183,44 @@ fn rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused() {
         },
         "a later roster waits",
     );
+}
+
+#[test]
+fn a_working_node_is_not_given_up_while_a_staying_node_is_dead() {
+    // Node 3 is dead, and operators replace node 2 by mistake.
+    let mut scene = Scene::new();
+    let entry = scene.joining.entry(4, "region-2");
+    let mistake = scene.world.successor(&[2], vec![entry]);
+    scene.propose(&mistake);
+    scene.sign(1);
+    scene.sign(4);
+    assert!(scene.world.machine.lost().is_empty());
+
+    scene.world.now_ms += 2;
+    assert_eq!(scene.replace("region-3").outcome.code, 0);
+    scene.sign(1);
+    assert_eq!(scene.sign(2), [Effect::Lost { node: 3 }, Effect::Successor]);
+    assert_eq!(scene.sign(4), [Effect::Succeeded]);
+}
+
+#[test]
+fn a_roster_with_a_node_that_was_lost_after_it_signed_never_comes_into_force() {
+    let mut scene = Scene::new();
+    assert_eq!(scene.replace("region-3").outcome.code, 0);
+    scene.sign(1);
+    let lose = v1::command_body::Payload::LoseNode(v1::LoseNode { node: 1, last: None });
+    assert_eq!(scene.world.by_operators(lose).code, 0);
+    assert_eq!([scene.sign(2), scene.sign(4)], [[], []]);
+}
+
+#[test]
+fn at_earlier_levels_a_leaving_node_is_lost_immediately_as_in_released_builds() {
+    let mut world = World::at_first_level(7, 3, 1);
+    world.raise_level(symbolon_state::levels::SAFE_REPLACEMENT - 1);
+    let joining = NodeKeys::new(&mut world.rng).entry(4, "region-3");
+    let step = world.successor(&[3], vec![joining]);
+    let applied = world.apply(Kind::Successor.number(), step.encode_to_vec().into());
+    assert_eq!(applied.effects, [Effect::Lost { node: 3 }, Effect::Successor]);
 }
 
 #[test]

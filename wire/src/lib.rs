@@ -64,4 +64,4 @@ impl From<v1::request::Kind> for v1::Request {
 /// KiB; metadata, settings of secrets, writes that state the version they follow. 3: operators can be changed. 4:
 /// principals can be changed and suspended, and the names of removed ones reused. 5: nodes can be declared lost. 8: nodes can
 /// be replaced.
-pub const FEATURE_LEVEL: u32 = 9;
+pub const FEATURE_LEVEL: u32 = 10;

@@ -17,6 +17,22 @@ pub const ALERT: &str = "alert: ";
 /// How the lines of an audit entry begin that name the signers of a change.
 pub const SIGNED_BY: &str = "signed by ";
 
+/// Marks the purpose of a read that asks approvers to extend an approval. Nodes decide such a read without the approvals that
+/// are about to expire, so it appears as an attempt while the program still has access.
+pub const EXTENSION_MARK: &str = "extend approval";
+/// Marks the purpose of a read that keeps a lease alive. If its approval has expired, the lease is over, and approvers are
+/// not asked.
+pub const RENEWAL_MARK: &str = "renewal";
+/// How long before an approval expires an extension can be requested, ms; at most half of its duration.
+const EXTENSION_WINDOW_MS: u64 = 5 * 60_000;
+
+/// Returns whether a purpose contains this mark in square brackets.
+#[must_use]
+pub fn has_mark(purpose: &str, mark: &str) -> bool {
+    let mut marks = purpose.split('[').skip(1);
+    marks.any(|rest| rest.strip_prefix(mark).is_some_and(|rest| rest.starts_with(']')))
+}
+
 fn is_below(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'))
 }
@@ -58,6 +74,18 @@ impl Approval {
             .saturating_sub(self.since_ms)
             .saturating_sub(5_000)
             .div_ceil(60_000)
+    }
+
+    /// Returns the log time from which its holder can ask for an extension.
+    #[must_use]
+    pub fn extendable_from_ms(&self) -> u64 {
+        self.until_ms - EXTENSION_WINDOW_MS.min(self.until_ms.saturating_sub(self.since_ms) / 2)
+    }
+
+    /// Returns whether it is an approval whose holder can ask for an extension at this log time.
+    #[must_use]
+    pub fn expires_soon(&self, now_ms: u64) -> bool {
+        !self.refused && now_ms >= self.extendable_from_ms()
     }
 }
 

@@ -17,6 +17,7 @@ use symbolon_wire::path::Path as SecretPath;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
+use super::audit_saved;
 use super::audit_scan::scan;
 use super::audit_search::{self, Search, When};
 use crate::failure::{Error, file, usage};
@@ -152,6 +153,15 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 return Err(usage(what));
             }
             let client = connect_for_long(settings).await?;
+            if audit_saved::replaced_nodes(&client)?.contains(&node) {
+                let saved = audit_saved::folder(&client, node, settings);
+                return Err(
+                    usage(format!("node {node} was replaced, and cannot be asked any more")).next(format!(
+                        "the operator who signed last has its log in {}, if the node still answered then",
+                        saved.display()
+                    )),
+                );
+            }
             let done = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
             say(&format!(
                 "symbolon audit verify --dir {} checks it again, offline",
@@ -180,7 +190,8 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
     };
     let place = export.to.as_deref().unwrap_or_else(|| Path::new("standard output"));
     let (mut count, mut stopped, mut closed, mut failed) = (0, false, false, None);
-    for node in chosen(&client, export.node).await? {
+    let (nodes, replaced) = with_replaced(&client, export.node).await?;
+    for &node in replaced.iter().chain(&nodes) {
         let write = |entry: Entry| {
             count += 1;
             let written = out.write_all(json_line(&record(&entry))?.as_bytes());
@@ -190,8 +201,12 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
                 file(place, &error)
             })
         };
-        let scanning = scan(&client, node, export.when.span(), &archives, write);
-        match while_waiting("writing entries", scanning).await {
+        let span = export.when.span();
+        let scanned = match replaced.contains(&node) {
+            true => audit_saved::scan(&client, node, span, settings, write).map(Option::unwrap_or_default),
+            false => while_waiting("writing entries", scan(&client, node, span, &archives, write)).await,
+        };
+        match scanned {
             Ok(scanned) => audit_search::missing(node, scanned),
             // The reader is gone.
             Err(_) if closed => return Ok(crate::DONE),
@@ -271,6 +286,24 @@ fn audited(done: &Audited) -> Record {
         .with("archived", done.archived)
         .with("boots", done.boots)
         .with("root", hex::encode(done.root))
+}
+
+/// As [`chosen`], and the replaced nodes whose saved logs are wanted. Names the logs of lost nodes, which are left out.
+pub(super) async fn with_replaced(client: &Client, node: Option<u16>) -> Result<(Vec<u16>, Vec<u16>), Error> {
+    let replaced = audit_saved::replaced_nodes(client)?;
+    match node {
+        Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),
+        Some(_) => Ok((chosen(client, node).await?, Vec::new())),
+        None => {
+            let nodes = chosen(client, None).await?;
+            for lost in client.roster().indices().iter().filter(|node| !nodes.contains(node)) {
+                say(&format!(
+                    "warning: the log of node {lost} is missing, because operators declared that node lost"
+                ));
+            }
+            Ok((nodes, replaced))
+        }
+    }
 }
 
 /// The nodes that were asked for; without a choice all that operators have not declared lost.

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use clap::Args;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
-use super::audit::{chosen, decision, resource};
+use super::audit::{decision, resource, with_replaced};
+use super::audit_requests::{Request, by_request, is_lookup, what};
+use super::audit_saved;
 use super::audit_scan::{Archives, Scanned, Span, scan};
 use crate::failure::{Error, usage};
 use crate::output::{Output, Record, counted, printable, say};
@@ -112,11 +113,11 @@ impl Search {
     }
 }
 
-/// Entries of one request are at most this far apart, because of network delay and clock differences.
-const ONE_REQUEST_MS: u64 = 2_000;
-
 /// Actions in audit logs that policies do not have.
-const OTHER_ACTIONS: [&str; 13] = [
+const OTHER_ACTIONS: [&str; 16] = [
+    "changeNodes",
+    "refuse",
+    "withdraw",
     "logIn",
     "unseal",
     "applyPolicies",
@@ -134,8 +135,29 @@ const OTHER_ACTIONS: [&str; 13] = [
 
 const NOTHING: &str = "no request fits; symbolon agent list and symbolon list FOLDER show how names are written";
 
-/// The records of one request, one from each node that it reached.
-type Request = Vec<Entry>;
+/// The newest entries of one log that a search wants. It keeps one more than is shown, to know whether there are more.
+#[derive(Default)]
+struct Newest {
+    decisions: VecDeque<Entry>,
+    /// Kept apart, because most belong to a change that has an entry of its own.
+    lookups: VecDeque<Entry>,
+}
+
+impl Newest {
+    fn keep(&mut self, search: &Search, entry: Entry) -> Result<(), Error> {
+        let queue = match is_lookup(&entry.leaf) {
+            true => &mut self.lookups,
+            false => &mut self.decisions,
+        };
+        if search.wants(&entry.leaf) {
+            queue.push_back(entry);
+        }
+        if queue.len() > search.limit() + 1 {
+            queue.pop_front();
+        }
+        Ok(())
+    }
+}
 
 /// `audit search`.
 pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, Error> {
@@ -152,25 +174,23 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     let search = Arc::new(search.clone());
     let client = connect_for_long(settings).await?;
     let mut scanning = JoinSet::new();
-    for node in chosen(&client, search.node).await? {
+    let (nodes, replaced) = with_replaced(&client, search.node).await?;
+    for node in nodes {
         let (client, search, archives) = (client.clone(), Arc::clone(&search), Arc::clone(&archives));
         scanning.spawn(async move {
-            // Keep one more than is shown, to know whether there are more: each request has one record here.
-            let mut newest = VecDeque::new();
-            let keep = |entry: Entry| {
-                if search.wants(&entry.leaf) {
-                    newest.push_back(entry);
-                    if newest.len() > search.limit() + 1 {
-                        newest.pop_front();
-                    }
-                }
-                Ok(())
-            };
+            let mut newest = Newest::default();
+            let keep = |entry| newest.keep(&search, entry);
             let scanned = scan(&client, node, search.when.span(), &archives, keep).await;
             (node, scanned.map(|scanned| (scanned, newest)))
         });
     }
     let mut scanned = while_waiting("searching the logs", scanning.join_all()).await;
+    for node in replaced {
+        let mut newest = Newest::default();
+        let keep = |entry| newest.keep(&search, entry);
+        let saved = audit_saved::scan(&client, node, search.when.span(), settings, keep).transpose();
+        scanned.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
+    }
     scanned.sort_by_key(|(node, _)| *node);
     let (mut found, mut failed, mut answered) = (Vec::new(), None, 0);
     for (node, done) in scanned {
@@ -178,7 +198,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
             Ok((scanned, entries)) => {
                 answered += 1;
                 missing(node, scanned);
-                found.extend(entries);
+                found.extend(entries.decisions.into_iter().chain(entries.lookups));
             }
             Err(error) => {
                 say(&format!(
@@ -193,11 +213,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         if answered == 0 {
             return Err(error);
         }
-        // Each read takes several nodes, but a write is looked up at one.
-        say(
-            "warning: what a node alone has logged, as it does for writes, may be missing here; symbolon list --since 2d \
-             shows all that was written",
-        );
+        say("warning: what only one node has recorded may be missing here, such as a refused write");
     }
     let roster = client.roster();
     let mut requests = by_request(found, roster.nodes.len(), roster.threshold.into());
@@ -243,97 +259,6 @@ pub(super) fn missing(node: u16, scanned: Scanned) {
             "note: node {node} has archived its first {entries} elsewhere; --archive FOLDER reads them"
         ));
     }
-}
-
-/// Groups the entries of each request, sorted by time. `threshold` nodes release a value.
-///
-/// No entry names its request. Nor do equal bytes identify it: one of the nodes is also asked for the ciphertext, and
-/// so gets other bytes than the rest. So a read takes releases that follow one another until it has enough for a value.
-/// No request has two entries of one node.
-fn by_request(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
-    entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
-    let mut requests: Vec<Request> = Vec::new();
-    let mut of_kind: HashMap<_, Vec<usize>> = HashMap::new();
-    for entry in entries {
-        let leaf = &entry.leaf;
-        let complete = match (leaf.action.as_str(), leaf.allowed) {
-            ("read", true) => threshold,
-            ("read", false) => nodes,
-            _ => 0,
-        };
-        // Repeated lookups of a path have the same bytes, so only a shorter time tells them apart.
-        let within_ms = if complete > 0 {
-            ONE_REQUEST_MS
-        } else {
-            ONE_REQUEST_MS / 8
-        };
-        let same_bytes = |first: &Entry| first.leaf.request_hash == leaf.request_hash;
-        let fits = |request: &Request| {
-            request.first().is_some_and(|first| {
-                // Each node applies a change by operators when it reaches the entry, which may be late.
-                let applied = first.leaf.state_index == leaf.state_index && leaf.source.is_empty();
-                (applied || leaf.local_time_ms - first.leaf.local_time_ms < within_ms)
-                    && (same_bytes(first) || request.len() < complete)
-                    && request.iter().all(|other| other.node != entry.node)
-            })
-        };
-        let alike = of_kind.entry((what(&entry), decision(leaf))).or_default();
-        let open = alike.iter().copied().filter(|at| requests.get(*at).is_some_and(fits));
-        let open: Vec<usize> = open.collect();
-        let exact = open.iter().find(|at| {
-            requests
-                .get(**at)
-                .and_then(|request| request.first())
-                .is_some_and(same_bytes)
-        });
-        match exact.or(open.first()).and_then(|at| requests.get_mut(*at)) {
-            Some(request) => request.push(entry),
-            None => {
-                alike.push(requests.len());
-                requests.push(vec![entry]);
-            }
-        }
-    }
-    with_spares(requests, threshold)
-}
-
-/// Merges spare releases into their read: if nodes are slow, the client asks another one. Such a release alone is too
-/// few for a value.
-fn with_spares(requests: Vec<Request>, threshold: usize) -> Vec<Request> {
-    let mut all: Vec<Request> = Vec::new();
-    for request in requests {
-        let Some(first) = request.first() else { continue };
-        let spare = first.leaf.action == "read" && first.leaf.allowed && request.len() < threshold;
-        let near = |before: &&mut Request| {
-            let other = before.first().filter(|_| spare);
-            other.is_some_and(|other| first.leaf.local_time_ms - other.leaf.local_time_ms < ONE_REQUEST_MS)
-        };
-        let before = all.iter_mut().rev().take_while(near).find(|before| {
-            let shared = before
-                .iter()
-                .any(|one| request.iter().any(|other| one.node == other.node));
-            !shared && before.first().is_some_and(|other| what(other) == what(first))
-        });
-        match before {
-            Some(before) => before.extend(request),
-            None => all.push(request),
-        }
-    }
-    for request in &mut all {
-        request.sort_by_key(|entry| entry.node);
-    }
-    all
-}
-
-/// Who did what, and why.
-fn what(entry: &Entry) -> (Bytes, String, String, String) {
-    let leaf = &entry.leaf;
-    (
-        leaf.client_key.clone(),
-        leaf.action.clone(),
-        leaf.resource.clone(),
-        leaf.purpose.clone(),
-    )
 }
 
 /// `1:48213 3:47990`.
@@ -547,6 +472,7 @@ mod tests {
         // Each node applies a change by operators when it reaches the entry.
         let change = |node, ms| {
             let mut entry = write(node, ms);
+            entry.leaf.action = "applyPolicies".into();
             entry.leaf.source.clear();
             entry
         };

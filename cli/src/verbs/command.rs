@@ -86,6 +86,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
                 operators = later_operators(settings).await?;
             }
             may_sign(&parsed, &identity, &roster, operators.as_ref())?;
+            still_valid(&parsed, settings).await?;
             still_gone(&parsed.payload, settings).await?;
             say_differences(&parsed, settings).await;
             agreed(&parsed, file, body_hash.as_deref(), settings)?;
@@ -108,6 +109,9 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
                     "make it again with --save FILE --force, and submit it in time (--sign-within TIME); \
                      if it has just been made, compare clocks: symbolon doctor",
                 ),
+                Code::Malformed if registration_end(&parsed).is_some_and(|end_ms| end_ms <= client.now_ms()) => error
+                    .because("the registration in this command has ended before it was submitted")
+                    .next(LATER_END),
                 _ => error,
             })?;
             let when = if done.repeated {
@@ -124,6 +128,43 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
         }
     }
     Ok(crate::DONE)
+}
+
+const LATER_END: &str = "make the command again with a later --expires, and --save FILE --force";
+
+/// Returns when the registration or invitation in a command ends.
+fn registration_end(command: &ParsedCommand) -> Option<u64> {
+    match &command.payload {
+        Payload::Register(register) => Some(register.expires_ms),
+        Payload::Invite(invite) => Some(invite.until_ms),
+        Payload::Change(change) => Some(change.expires_ms).filter(|end_ms| *end_ms != 0),
+        _ => None,
+    }
+}
+
+/// Refuses to sign a command that nodes would reject because its time is over.
+async fn still_valid(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
+    let end_ms = registration_end(command).unwrap_or(u64::MAX).min(command.expires_ms);
+    // These bring back a cluster whose time stands still.
+    let is_rescue = matches!(command.payload, Payload::GoOn(_) | Payload::LoseNode(_));
+    if is_rescue || crate::times::now_ms()? < end_ms {
+        return Ok(());
+    }
+    // The cluster's clock decides, if it can be asked.
+    if let Ok(client) = connect(settings).await
+        && client.ask_the_time().await < end_ms
+    {
+        return Ok(());
+    }
+    let (what, next) = match end_ms == command.expires_ms {
+        true => (
+            "this command",
+            "make it again with --save FILE --force, and a longer --sign-within",
+        ),
+        false => ("the registration in this command", LATER_END),
+    };
+    let message = format!("{what} expired at {}", crate::times::show_ms(end_ms));
+    Err(Error::new(Code::Expired, message).next(next))
 }
 
 /// Refuses to give up nodes that have come back since the command was made. While the cluster cannot be reached from here, the nodes

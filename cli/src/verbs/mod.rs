@@ -6,6 +6,8 @@ mod agent_change;
 pub(crate) mod allow;
 pub(crate) mod approve;
 pub(crate) mod audit;
+mod audit_requests;
+mod audit_saved;
 mod audit_scan;
 mod audit_search;
 mod batch;
@@ -30,6 +32,8 @@ mod made_policies;
 pub(crate) mod mcp;
 pub(crate) mod metadata;
 pub(crate) mod node;
+mod node_checks;
+mod node_roster;
 pub(crate) mod notify;
 pub(crate) mod operators;
 pub(crate) mod policy;
@@ -106,6 +110,11 @@ pub(crate) fn stranger(error: Error, settings: &Settings) -> Error {
         }
         Err(_) => error,
     };
+    let known_causes = ["is suspended", "was removed", "has expired", "has another key now"];
+    let is_explained = |text: &String| known_causes.iter().any(|cause| text.contains(cause));
+    if error.next.is_some() && (is_explained(&error.message) || error.because.iter().any(is_explained)) {
+        return error;
+    }
     error.next(
         "never registered: an operator runs symbolon agent register FILE.pub\n\
          expired or suspended: an operator runs symbolon agent change NAME --expires 90d, or symbolon agent resume NAME\n\

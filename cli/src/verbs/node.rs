@@ -12,8 +12,9 @@ use symbolon_wire::roster::{Node as Member, Roster};
 use symbolon_wire::{Code, Message, v1};
 
 use super::command::fingerprints;
-use super::init;
-use super::status::{Answer, lost};
+use super::node_checks::{self, CORRECT_ADDRESS, ready};
+use super::status::Answer;
+use super::{audit_saved, init, unseal_keys};
 use crate::agree::{self, Signing};
 use crate::failure::{Error, file, local, not_empty, usage};
 use crate::genesis::Draft;
@@ -22,8 +23,6 @@ use crate::progress::{Steps, while_waiting};
 use crate::session::{connect_for_long, identity};
 use crate::settings::{Readers, Settings, replace_file};
 
-/// The feature level from which nodes can be replaced.
-const REPLACED_SINCE: u32 = 8;
 /// How often the nodes are asked how far they are.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
@@ -51,6 +50,15 @@ pub(crate) enum Node {
         #[arg(long, value_name = "HASH")]
         hash: Option<String>,
     },
+    /// Trust a cluster again that was restored from backups from before a change of nodes
+    #[command(
+        after_help = "Example:\n  symbolon node accept-roster      # on each machine that has used the cluster since that change"
+    )]
+    AcceptRoster {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -76,6 +84,7 @@ pub(crate) struct Signed {
 pub(crate) async fn node(verb: &Node, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Node::Replace(replace) => self::replace(replace, settings).await,
+        Node::AcceptRoster { yes } => super::node_roster::accept(*yes, settings).await,
         Node::Move(signed) => move_nodes(signed, settings).await,
         Node::Sign { file, hash } => sign(file, hash.as_deref(), settings).await,
     }
@@ -118,8 +127,7 @@ async fn replace(asked: &Replace, settings: &Settings) -> Result<u8, Error> {
         return follow(&client, next.version, settings).await;
     }
     init::regions_differ(&nodes)?;
-    let risks = risks(&answers, &leaving);
-    propose(&client, nodes, &asked.signed, (&risks, "Replace?"), settings).await
+    propose(&client, nodes, &asked.signed, (&answers, "Replace?"), settings).await
 }
 
 /// Has the operator sign a roster with these nodes, and submits it or saves it for others.
@@ -127,9 +135,10 @@ async fn propose(
     client: &Client,
     nodes: Vec<v1::RosterNode>,
     asked: &Signed,
-    (warnings, question): (&[String], &str),
+    (answers, question): (&[Answer], &str),
     settings: &Settings,
 ) -> Result<u8, Error> {
+    let warnings = node_checks::check(client, answers, &nodes).await?;
     let step = while_waiting("asking for the operators", client.draft_successor(nodes)).await?;
     let mut change = Change::of(step)?;
     let identity = identity(settings)?;
@@ -164,24 +173,13 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     let mut moved = 0;
     for entry in &mut nodes {
         let answer = answers.iter().find(|(node, _)| u32::from(*node) == entry.index);
-        let Some((node, Ok(status))) = answer else {
+        let Some((_, Ok(status))) = answer else {
             let told = format!("node {} gives no answer, and every node must sign", entry.index);
             return Err(usage(told).next("start it, or replace it: symbolon node replace NODE"));
         };
         if status.address.is_empty() || status.address == entry.address {
             continue;
         }
-        // Programs will look for it there.
-        let found = while_waiting("trying the new addresses", client.reaches(*node, &status.address)).await;
-        found.map_err(|error| {
-            let told = format!(
-                "node {node} says that it is at {}, and is not found there",
-                printable(&status.address)
-            );
-            usage(told)
-                .because(error.in_one_line())
-                .next("correct `address` in /etc/symbolon/node.toml on that machine, and restart the node")
-        })?;
         entry.address.clone_from(&status.address);
         moved += 1;
     }
@@ -189,9 +187,7 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     let elsewhere: BTreeSet<u32> = elsewhere.flat_map(|status| &status.moved).map(|one| one.node).collect();
     if let Some(node) = elsewhere.first().filter(|_| moved == 0) {
         let told = format!("node {node} has moved, and its configuration still names its old address");
-        return Err(
-            usage(told).next("correct `address` in /etc/symbolon/node.toml on that machine, and restart the node")
-        );
+        return Err(usage(told).next(CORRECT_ADDRESS));
     }
     if moved == 0 {
         say("every node is where the others look for it");
@@ -199,23 +195,10 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     }
     let waiting = while_waiting("asking for the next roster", client.successor()).await?;
     let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
-    let done = match waiting.filter(same) {
-        Some(next) => follow(&client, next.version, settings).await?,
-        None => {
-            propose(
-                &client,
-                nodes,
-                asked,
-                (old_clients(&answers).as_slice(), "Move?"),
-                settings,
-            )
-            .await?
-        }
-    };
-    if asked.save.is_none() {
-        say(&format!("the cluster's address is now {}", client.endpoint()));
+    match waiting.filter(same) {
+        Some(next) => follow(&client, next.version, settings).await,
+        None => propose(&client, nodes, asked, (&answers, "Move?"), settings).await,
     }
-    Ok(done)
 }
 
 /// Tells lost nodes and the entries of new ones apart.
@@ -265,78 +248,6 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
     ));
     say(&told.join("\n"));
     Ok(crate::DONE)
-}
-
-/// Refuses what the cluster would refuse, with the way out.
-fn ready(answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<(), Error> {
-    let known = answers
-        .iter()
-        .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let level = known.clone().map(|(_, status)| status.feature_level).max().unwrap_or(0);
-    if level == 0 || level >= REPLACED_SINCE {
-        return Ok(());
-    }
-    let old: Vec<String> = known
-        .filter(|(_, status)| status.build_level < REPLACED_SINCE)
-        .map(|(node, _)| node.to_string())
-        .collect();
-    let told = Error::new(
-        Code::UnknownVersion,
-        format!("feature level {level} is in force, and nodes can be replaced from {REPLACED_SINCE} on"),
-    );
-    if !old.is_empty() {
-        return Err(told
-            .because(format!("node {} runs an earlier build", old.join(" and ")))
-            .next("upgrade these nodes, then try again"));
-    }
-    let lost = lost(answers);
-    let held: Vec<String> = leaving
-        .iter()
-        .filter(|node| !lost.contains(node))
-        .map(u16::to_string)
-        .collect();
-    let give_up = held.iter().map(|node| format!("symbolon operator lost {node}"));
-    let give_up = Vec::from_iter(give_up).join(" && ");
-    Err(told
-        .because(format!(
-            "node {} ran an earlier build when it was last there",
-            held.join(" and ")
-        ))
-        .next(format!(
-            "{give_up}; a few seconds later the level rises, and this command works"
-        )))
-}
-
-/// What the operator should know before agreeing.
-fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
-    let mut risks = Vec::new();
-    for (node, answer) in answers {
-        let Ok(status) = answer else { continue };
-        if leaving.contains(node) {
-            risks.push(format!("node {node} still answers. It never counts again after this"));
-        } else if status.fragments_missing + status.fragments_unproven > 0 {
-            risks.push(format!(
-                "node {node} lacks {} fragments and cannot prove {}: their values may depend on the nodes that leave",
-                grouped(status.fragments_missing),
-                grouped(status.fragments_unproven)
-            ));
-        }
-    }
-    risks.extend(old_clients(answers));
-    risks
-}
-
-/// A warning about programs that may not follow a change of nodes.
-fn old_clients(answers: &[Answer]) -> Option<String> {
-    let old: BTreeSet<&String> = answers
-        .iter()
-        .filter_map(|(_, answer)| answer.as_ref().ok())
-        .flat_map(|status| &status.old_clients)
-        .collect();
-    let names = Vec::from_iter(old.into_iter().map(|name| printable(name))).join(", ");
-    (!names.is_empty()).then(|| format!(
-        "update these programs first. They use earlier builds of the client, which miss changes afterwards or refuse all nodes: {names}"
-    ))
 }
 
 /// Whether a roster has these nodes.
@@ -443,6 +354,19 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     let identity: std::sync::Arc<Identity> = identity(settings)?;
     change.draft.names(&identity)?;
     let client = connect_for_long(settings).await?;
+    let next = change.draft.body();
+    if next.version <= client.roster().version {
+        let is_in_force = *change.hash() == client.roster().hash;
+        if is_in_force {
+            return follow(&client, next.version, settings).await;
+        }
+        let message = format!("the cluster's nodes have changed since {} was made", path.display());
+        return Err(
+            Error::new(Code::Conflict, message).next("symbolon status; make the change again if it is still needed")
+        );
+    }
+    let answers = while_waiting("asking every node", client.status()).await;
+    let warnings = node_checks::check(&client, &answers, &next.nodes).await?;
     let signing = Signing {
         hash: hex::encode(change.hash()),
         what: "the change of that hash",
@@ -454,6 +378,9 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
         change.told(client.roster()).join("\n"),
         signing.hash
     ));
+    for warning in warnings {
+        say(&format!("warning: {warning}"));
+    }
     agree::agreed(&signing, hash, settings, || Ok(()))?;
     change.draft.sign(&identity)?;
     if change.missing() > 0 {
@@ -463,6 +390,18 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
 }
 
 async fn submit(client: &Client, change: &Change, settings: &Settings) -> Result<u8, Error> {
+    let leaving = node_checks::leaving(client, &change.draft.body().nodes);
+    if !leaving.is_empty() {
+        let answers = while_waiting("asking every node", client.status()).await;
+        for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
+            match answer {
+                Ok(_) => audit_saved::save(client, *node, settings).await?,
+                Err(_) => say(&format!(
+                    "note: the audit log of node {node} cannot be saved, because that node does not answer; keep its backups"
+                )),
+            }
+        }
+    }
     while_waiting("submitting", client.propose_successor(change.step()?)).await?;
     follow(client, change.draft.body().version, settings).await
 }
@@ -481,13 +420,22 @@ async fn follow(client: &Client, version: u64, settings: &Settings) -> Result<u8
     steps.end();
     let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let unproven: u64 = known.map(|status| status.fragments_unproven).sum();
+    let token_alone = unseal_keys::token_alone(&answers);
+    let back_up = match token_alone.is_empty() {
+        true => "Back up all nodes".to_owned(),
+        false => format!(
+            "Node {} opens by its HSM token alone until every operator has run symbolon ceremony unseal. Back up all nodes after that",
+            token_alone.join(" and ")
+        ),
+    };
     say(&match unproven {
-        0 => "done: every node has its fragments. Back up all nodes".to_owned(),
+        0 => format!("done: every node has its fragments. {back_up}"),
         unproven => format!(
-            "done: {} fragments cannot be proven: store these values again (symbolon list --unproven). Back up all nodes",
+            "done: {} fragments cannot be proven: store these values again (symbolon list --unproven). {back_up}",
             grouped(unproven)
         ),
     });
+    say(&format!("the cluster's address is now {}", client.endpoint()));
     settings
         .output
         .one(&Record::new().with("roster", version).with("unproven", unproven))?;

@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::Client;
 use symbolon_wire::operators::Operators;
-use symbolon_wire::v1::UnsealStatus;
+use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
 use super::status::Answer;
 use crate::failure::Error;
 use crate::output::say;
+
+/// Builds report their unseal keys from this feature level on. Of an earlier build nothing is known.
+const REPORTED_SINCE: u32 = 9;
 
 /// Says what the keys need, after a command that changed operators or keys.
 pub(crate) async fn tell(client: &Client) -> Result<(), Error> {
@@ -26,13 +29,31 @@ pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<Stri
         return Ok(Vec::new());
     }
     let mut all = warnings(&nodes, &client.operators().await?);
+    let needs_no_operator = |status: &StatusReply| status.unseal.is_none() && status.build_level >= REPORTED_SINCE;
     let alone = answers
         .iter()
-        .filter(|(node, answer)| answer.is_ok() && !nodes.contains_key(node));
+        .filter(|(_, answer)| answer.as_ref().is_ok_and(needs_no_operator));
     all.extend(alone.map(|(node, _)| {
         format!("node {node} opens by its token alone, unlike others: set unseal = \"quorum\" in its node.toml, and restart it")
     }));
     Ok(all)
+}
+
+/// Returns the nodes that operators are to unseal, but which their tokens alone still open.
+pub(super) fn token_alone(answers: &[Answer]) -> Vec<String> {
+    let alone = seen(answers).into_iter().filter(|(_, keys)| opens_by_token(keys));
+    alone.map(|(node, _)| node.to_string()).collect()
+}
+
+fn opens_by_token(keys: &UnsealStatus) -> bool {
+    keys.token_alone || keys.holders.is_empty()
+}
+
+/// Returns the holders who have not confirmed their share at one of these nodes.
+fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a UnsealStatus>) -> String {
+    let holders = nodes.flat_map(|keys| &keys.holders).filter(|holder| !holder.confirmed);
+    let names: BTreeSet<&str> = holders.map(|holder| holder.name.as_str()).collect();
+    Vec::from_iter(names).join(", ")
 }
 
 type Seen<'a> = BTreeMap<u16, &'a UnsealStatus>;
@@ -59,6 +80,17 @@ fn warnings(nodes: &Seen<'_>, operators: &Operators) -> Vec<String> {
         return vec![changed];
     }
     let mut warnings = Vec::new();
+    // A new node, beside others that need operators already.
+    let (new, settled): (Seen<'_>, Seen<'_>) = nodes.iter().partition(|(_, keys)| opens_by_token(keys));
+    let nodes = if settled.is_empty() { nodes } else { &settled };
+    for (node, keys) in new.iter().filter(|_| !settled.is_empty()) {
+        let names = unconfirmed(std::iter::once(*keys));
+        warnings.push(format!(
+            "node {node} opens by its HSM token alone, and so do backups made of it now, until these operators have run \
+             symbolon ceremony unseal: {}",
+            if names.is_empty() { "all" } else { &names }
+        ));
+    }
     let behind: Vec<String> = nodes
         .iter()
         .filter(|(_, keys)| keys.generation < newest.generation)
@@ -70,13 +102,12 @@ fn warnings(nodes: &Seen<'_>, operators: &Operators) -> Vec<String> {
             behind.join(" and ")
         ));
     }
-    let unconfirmed: BTreeSet<&str> = nodes
-        .values()
-        .filter(|keys| keys.generation == newest.generation)
-        .flat_map(|keys| &keys.holders)
-        .filter(|holder| !holder.confirmed)
-        .map(|holder| holder.name.as_str())
-        .collect();
+    let unconfirmed = unconfirmed(
+        nodes
+            .values()
+            .copied()
+            .filter(|keys| keys.generation == newest.generation),
+    );
     if !unconfirmed.is_empty() {
         let first = nodes.values().all(|keys| keys.generation <= 1);
         warnings.push(format!(
@@ -85,7 +116,7 @@ fn warnings(nodes: &Seen<'_>, operators: &Operators) -> Vec<String> {
                 true => "the nodes still open by their tokens alone,",
                 false => "the earlier unseal keys open the nodes, too,",
             },
-            Vec::from_iter(unconfirmed).join(", ")
+            unconfirmed
         ));
     }
     warnings
@@ -172,7 +203,20 @@ mod tests {
             generation,
             needed: 2,
             holders: operators(holders).list.iter().map(holder).collect(),
+            token_alone: false,
         }
+    }
+
+    #[test]
+    fn a_new_node_that_its_token_alone_opens_is_named() {
+        let all = ["ada", "bob", "cyd"];
+        let new = UnsealStatus {
+            token_alone: true,
+            ..keys(2, &all, &["ada", "bob"])
+        };
+        let warning = "node 2 opens by its HSM token alone, and so do backups made of it now, until these operators have run \
+                       symbolon ceremony unseal: cyd";
+        expect(&[keys(2, &all, &all), new], &all, &[warning]);
     }
 
     #[track_caller]

@@ -2,7 +2,8 @@
 //!
 //! 1. Only replies with equal record hash and epoch are combined, t of them.
 //! 2. Contexts and digests are recomputed from the body before it is used; a node that sent a wrong body is named.
-//! 3. If versions differ, all nodes are asked again from the highest state index shown; no lower version is accepted.
+//! 3. If versions differ, the nodes are asked again for the newest of them, from the highest state index shown. No lower version
+//!    is accepted.
 //! 4. Chain values are compared where log indices are equal; a difference is reported to all nodes and to the caller.
 //! 5. Fragments are checked one by one only if their combination is not the committed key.
 //! 6. The author is at fault only if t good fragments still do not open the value.
@@ -119,6 +120,7 @@ struct Reading<'a> {
     request: v1::ReadRequest,
     what: String,
     rounds: u32,
+    target: Target,
     culprits: Vec<Culprit>,
     /// Nodes found at fault; they are not asked again.
     excluded: Vec<u16>,
@@ -129,6 +131,18 @@ struct Reading<'a> {
     /// The data key of the value, once it is open.
     #[cfg(feature = "evidence")]
     data_key: Option<symbolon_crypto::secret::Secret<32>>,
+}
+
+/// Which version a read asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// The latest one.
+    Latest,
+    /// The newest that t nodes have shown during this read. Nodes at different distances from the leader may never have the same
+    /// latest version of a busy secret, but they all get this one.
+    Pinned,
+    /// The one that the caller has named, or the latest after the pinned one has gone.
+    Fixed,
 }
 
 /// How a round ended.
@@ -176,6 +190,11 @@ impl<'a> Reading<'a> {
             request,
             what: format!("read {path}"),
             rounds: 0,
+            target: if version.is_some() {
+                Target::Fixed
+            } else {
+                Target::Latest
+            },
             culprits: Vec::new(),
             excluded: Vec::new(),
             shown: String::new(),
@@ -198,7 +217,18 @@ impl<'a> Reading<'a> {
     async fn run(&mut self) -> Result<Opened, Error> {
         let (mut min_index, mut fresh_by) = (0, None);
         loop {
-            match self.round(min_index).await? {
+            let end = match self.round(min_index).await {
+                // The pinned version was deleted meanwhile, or a node has made it up.
+                Err(error)
+                    if self.target == Target::Pinned && matches!(error.code, Code::NotFound | Code::NoQuorum) =>
+                {
+                    (self.target, self.request.version) = (Target::Fixed, 0);
+                    self.accuse(error.culprits.iter().cloned());
+                    continue;
+                }
+                end => end?,
+            };
+            match end {
                 End::Opened(mut opened) => {
                     opened.culprits = std::mem::take(&mut self.culprits);
                     return Ok(*opened);

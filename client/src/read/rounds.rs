@@ -1,7 +1,7 @@
 //! One round of a read: which node to ask when, which answers to keep, when to stop.
 
 use super::opening::Step;
-use super::{End, Reading, Requests};
+use super::{End, Reading, Requests, Target};
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
 use crate::limits::REPORT_WITHIN;
@@ -120,6 +120,7 @@ impl Reading<'_> {
                     Step::Doubt(nodes) => return Err(self.doubted(&nodes)),
                     Step::NoBody => return self.ask_for_body(round, requests, heard, &members),
                 },
+                Agreement::Split if self.pin_newest(heard) => return Ok(Some(self.behind(heard))),
                 Agreement::Split if round.waits() => return Ok(None),
                 Agreement::Split => {
                     let highest = highest(heard);
@@ -151,6 +152,26 @@ impl Reading<'_> {
                 }
             }
         }
+    }
+
+    /// Pins the newest version shown, if t nodes have answered with different ones; returns whether it did. Any t nodes
+    /// include one that has each write which was acknowledged before this read began, so the read stays linearizable.
+    fn pin_newest(&mut self, heard: &Heard) -> bool {
+        #[cfg(feature = "sabotage")]
+        if symbolon_sabotage::Bug::ReadChasesLatest.on() {
+            return false;
+        }
+        let Some(newest) = heard.replies.iter().max_by_key(|reply| reply.record_index) else {
+            return false;
+        };
+        let pins = self.target == Target::Latest
+            && heard.replies.len() >= self.client.threshold()
+            && heard.replies.iter().all(|reply| reply.version <= newest.version)
+            && heard.replies.iter().any(|reply| reply.version < newest.version);
+        if pins {
+            (self.target, self.request.version) = (Target::Pinned, newest.version);
+        }
+        pins
     }
 
     /// Whether a node has no proven fragment, and was not asked for an unproven one yet.

@@ -651,7 +651,8 @@ impl Shared {
         behaviour: &Behaviour,
     ) -> (Answer, Option<ReleasedFragment>) {
         let log = self.log.lock().unwrap();
-        let version = match read.version {
+        // A node that ignores the state asked for also ignores the version.
+        let version = match if behaviour.ignores_min_index { 0 } else { read.version } {
             0 => log.latest(&read.path, upto),
             number => log
                 .versions

@@ -1,17 +1,18 @@
-//! Policies and agents of another cluster: agents keep their identities, so only the cluster's address changes for them.
+//! Policies, issuers and agents of another cluster: agents keep their identities, so only the cluster's address changes for them.
 
 use symbolon_client::{Client, v1};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
 use crate::failure::{Error, usage};
-use crate::output::{Record, counted, say};
+use crate::output::{Record, counted, printable, say};
 use crate::progress::while_waiting;
 use crate::settings::Settings;
 
 /// What the other cluster has and this one has not.
 pub(super) struct Access {
     policies: Vec<v1::PolicySource>,
+    issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
 }
 
@@ -33,10 +34,19 @@ impl Access {
         })
         .await?;
         let tenant = &new.roster().first_tenant;
-        let live = |one: &v1::Principal| !one.suspended && (one.expires_ms == 0 || one.expires_ms > now_ms);
         let missing = theirs_too.into_iter().filter(|one| {
             let people = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&one.kind);
-            !people && live(one) && !known.iter().any(|known| known.id == one.id)
+            !people && !known.iter().any(|known| known.id == one.id)
+        });
+        let missing = missing.filter(|one| {
+            let reason = left_out(one, now_ms);
+            if let Some(reason) = reason {
+                say(&format!(
+                    "note: {} is left out, because it {reason}",
+                    printable(&one.name)
+                ));
+            }
+            reason.is_none()
         });
         let agents = missing.map(|one| v1::RegisterPrincipal {
             id: one.id,
@@ -56,6 +66,7 @@ impl Access {
                 theirs.sources
             },
             agents: agents.collect(),
+            issuers: missing_issuers(old, new).await?,
         })
     }
 
@@ -65,7 +76,7 @@ impl Access {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.agents.len() + usize::from(!self.policies.is_empty())
+        self.agents.len() + self.issuers.len() + usize::from(!self.policies.is_empty())
     }
 
     pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
@@ -77,7 +88,11 @@ impl Access {
             let record = Record::new().with("access", "agent");
             record.with("name", one.name.as_str())
         });
-        let records: Vec<Record> = policies.into_iter().chain(agents).collect();
+        let issuers = self.issuers.iter().map(|one| {
+            let record = Record::new().with("access", "issuer");
+            record.with("name", one.name.as_str())
+        });
+        let records: Vec<Record> = policies.into_iter().chain(issuers).chain(agents).collect();
         match records.is_empty() {
             true => Ok(()),
             false => settings.output.list(&records, ""),
@@ -92,6 +107,14 @@ impl Access {
             ),
             _ => error,
         };
+        for issuer in self.issuers {
+            let name = printable(&issuer.name);
+            let done = while_waiting("adding issuers", client.set_issuer(issuer)).await;
+            done.map_err(|error| several(error).because(format!("the issuer {name} is not added")))?;
+            say(&format!(
+                "added the issuer {name}; where its jobs name the cluster in their tokens' audience, name this one"
+            ));
+        }
         if !self.policies.is_empty() {
             let done = while_waiting("writing the policies", client.set_policies(None, self.policies)).await;
             done.map_err(several)?;
@@ -110,4 +133,46 @@ impl Access {
         }
         Ok(())
     }
+}
+
+/// Returns why an agent is not copied: a plain registration would give it more than it has.
+fn left_out(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
+    let holds = |suspension: &v1::Suspension| suspension.until_ms == 0 || suspension.until_ms > now_ms;
+    if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
+        Some("has expired")
+    } else if agent.suspended || agent.suspensions.iter().any(holds) {
+        Some("is suspended; resume it, and import again")
+    } else if agent.invited_until_ms != 0 {
+        Some("was invited and has not joined; invite it again")
+    } else {
+        None
+    }
+}
+
+/// Returns the issuers that only the old cluster has. They keep their ids, from which the ids of their jobs derive.
+async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer>, Error> {
+    let issuers = async |client: &Client| match while_waiting("comparing the issuers", client.issuers()).await {
+        Ok(reply) => Ok(Vec::from_iter(
+            reply.issuers.into_iter().filter_map(|issuer| issuer.set),
+        )),
+        // Builds without logins do not know this request.
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    };
+    let (known, mut missing) = (issuers(new).await?, Vec::new());
+    for issuer in issuers(old).await? {
+        match known.iter().find(|known| known.name == issuer.name) {
+            None => missing.push(v1::SetIssuer { previous: 0, ..issuer }),
+            Some(known) if known.url == issuer.url => {}
+            // The old policies would give the jobs of another platform access.
+            Some(_) => {
+                let message = format!(
+                    "both clusters have an issuer {}, with different URLs",
+                    printable(&issuer.name)
+                );
+                return Err(usage(message).next("leave out --access, and merge the policies: symbolon issuer list"));
+            }
+        }
+    }
+    Ok(missing)
 }

@@ -1,0 +1,124 @@
+//! The audit logs of replaced nodes. `node replace` saves them beside the user's configuration, and searches read them there.
+
+use std::fs::{DirBuilder, File};
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use symbolon_client::{Client, audit};
+use symbolon_crypto::provider::AwsLc;
+use symbolon_desk::follow::{Entry, decode};
+use symbolon_wire::Code;
+use symbolon_wire::audit::LEAF_BYTES_MAX;
+use symbolon_wire::framed::read_framed;
+use symbolon_wire::roster::Roster;
+use symbolon_wire::rosters::Rosters;
+
+use super::audit_scan::{Scanned, Span};
+use crate::failure::{Error, file, local};
+use crate::output::say;
+use crate::progress::while_waiting;
+use crate::settings::Settings;
+
+/// Returns the folder for the saved log of a node.
+pub(super) fn folder(client: &Client, node: u16, settings: &Settings) -> PathBuf {
+    let name = format!("{}-node-{node}", client.roster().cluster);
+    settings.user_file.with_file_name("audit-logs").join(name)
+}
+
+/// Returns the nodes that earlier rosters name, and the current one does not.
+pub(super) fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
+    let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
+    let rosters = rosters.map_err(|invalid| local(invalid.to_string()))?;
+    let mut nodes: Vec<u16> = rosters.all().flat_map(Roster::indices).collect();
+    nodes.retain(|node| client.roster().node(*node).is_none());
+    nodes.sort_unstable();
+    nodes.dedup();
+    Ok(nodes)
+}
+
+/// Saves the log of a node that is about to leave. A node that cannot show a valid log can still be replaced.
+pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Result<(), Error> {
+    let target = folder(client, node, settings);
+    let unfinished = target.with_extension("unfinished");
+    if let Some(parent) = target.parent() {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        created.map_err(|error| file(parent, &error))?;
+    }
+    remove(&unfinished)?;
+    match while_waiting("saving the audit log", audit::export(client, node, &unfinished)).await {
+        Ok(_) => {
+            remove(&target)?;
+            std::fs::rename(&unfinished, &target).map_err(|error| file(&target, &error))?;
+            say(&format!(
+                "saved the audit log of node {node} in {}; give your auditors a copy",
+                target.display()
+            ));
+        }
+        Err(error) if error.code == Code::Local => {
+            return Err(error
+                .because(format!(
+                    "the audit log of node {node} must be saved before the node leaves"
+                ))
+                .next("nothing was changed; correct this, and run the same command again"));
+        }
+        Err(error) => say(&format!(
+            "warning: the audit log of node {node} was not saved: {}. What it sent is in {}",
+            error.message,
+            unfinished.display()
+        )),
+    }
+    Ok(())
+}
+
+fn remove(folder: &Path) -> Result<(), Error> {
+    match std::fs::remove_dir_all(folder) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(file(folder, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// Verifies the saved log of a replaced node, and passes each entry in this span to `take`. Returns `None`, after a
+/// warning, if this machine has no such log.
+pub(super) fn scan(
+    client: &Client,
+    node: u16,
+    span: Span,
+    settings: &Settings,
+    mut take: impl FnMut(Entry) -> Result<(), Error>,
+) -> Result<Option<Scanned>, Error> {
+    let folder = folder(client, node, settings);
+    if !folder.exists() {
+        say(&format!(
+            "warning: the log of node {node} is missing, because that node was replaced. What only it recorded is not \
+             shown, such as requests that it refused. If you have its exported log, copy that to {}",
+            folder.display()
+        ));
+        return Ok(None);
+    }
+    audit::verify_dir(&folder, client.endpoint().genesis())?;
+    let path = folder.join("leaves");
+    let failed = |error| file(&path, &error);
+    let mut reader = BufReader::new(File::open(&path).map_err(failed)?);
+    let mut scanned = Scanned::default();
+    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(failed)? {
+        let index = scanned.entries + scanned.archived;
+        if leaf.is_empty() {
+            scanned.archived += 1;
+            continue;
+        }
+        scanned.entries += 1;
+        let leaf = decode(node, index, leaf)?;
+        if leaf.node != u32::from(node) {
+            return Err(local(format!(
+                "{} holds the log of node {}",
+                folder.display(),
+                leaf.node
+            )));
+        }
+        if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
+            take(Entry { node, index, leaf })?;
+        }
+    }
+    Ok(Some(scanned))
+}

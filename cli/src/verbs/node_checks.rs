@@ -1,0 +1,218 @@
+//! What must hold before operators sign a change of nodes. Each signer checks again, because a signed file can be days old.
+
+use std::collections::BTreeSet;
+
+use symbolon_client::Client;
+use symbolon_wire::{Code, v1};
+
+use super::status::{Answer, lost};
+use crate::failure::{Error, usage};
+use crate::output::{grouped, printable};
+use crate::progress::while_waiting;
+
+/// The feature level from which nodes can be replaced.
+const REPLACED_SINCE: u32 = 8;
+
+/// Checks a change to the nodes `next` against the cluster as it is now. Returns warnings.
+pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::RosterNode]) -> Result<Vec<String>, Error> {
+    let roster = client.roster();
+    let leaving = leaving(client, next);
+    enough_remain(answers, &leaving, roster.threshold.into())?;
+    let mut warnings = risks(answers, &leaving);
+    for entry in next {
+        let known = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
+        match known {
+            Some(node) if node.address == entry.address => {}
+            Some(node) => is_at_new_address(client, node.index, &entry.address).await?,
+            None => warnings.extend(try_new_node(client, entry, &leaving).await?),
+        }
+    }
+    Ok(warnings)
+}
+
+/// Returns the nodes of the current roster that `next` lacks.
+pub(super) fn leaving(client: &Client, next: &[v1::RosterNode]) -> BTreeSet<u16> {
+    let stays = |node: &u16| next.iter().any(|entry| entry.index == u32::from(*node));
+    client
+        .roster()
+        .indices()
+        .into_iter()
+        .filter(|node| !stays(node))
+        .collect()
+}
+
+/// Refuses to remove a working node while the staying nodes may depend on it.
+fn enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
+    let (leaving, staying): (Vec<&Answer>, Vec<&Answer>) = answers.iter().partition(|(node, _)| leaving.contains(node));
+    let Some((working, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {
+        return Ok(());
+    };
+    let silent = staying.iter().filter(|(_, answer)| answer.is_err());
+    let silent: Vec<String> = silent.map(|(node, _)| node.to_string()).collect();
+    if !silent.is_empty() {
+        let (live, silent_nodes) = (staying.len() - silent.len(), silent.join(" and "));
+        let message =
+            format!("node {working} works and would leave, while node {silent_nodes} does not answer and would stay");
+        return Err(usage(message)
+            .because(format!(
+                "working nodes after this change: {live}; a read needs {threshold}"
+            ))
+            .next(format!(
+                "check the node number; start node {silent_nodes} first, or: symbolon node replace {}",
+                silent.join(" ")
+            )));
+    }
+    let lacks_fragments = |(_, answer): &&&Answer| answer.as_ref().is_ok_and(|status| status.fragments_missing > 0);
+    let incomplete: Vec<u16> = staying.iter().filter(lacks_fragments).map(|(node, _)| *node).collect();
+    match incomplete
+        .first()
+        .filter(|_| staying.len() - incomplete.len() < threshold)
+    {
+        None => Ok(()),
+        Some(node) => Err(usage(format!(
+            "node {node} lacks fragments that it may only get back with the help of node {working}"
+        ))
+        .next(format!(
+            "wait until symbolon status shows no missing fragments; to give up these values, stop node {working} first"
+        ))),
+    }
+}
+
+/// Fails unless a node that moves answers at its new address, where programs will look for it.
+async fn is_at_new_address(client: &Client, node: u16, address: &str) -> Result<(), Error> {
+    let found = while_waiting("trying the new addresses", client.reaches(node, address)).await;
+    found.map_err(|error| {
+        let message = format!(
+            "node {node} says that it is at {}, and is not found there",
+            printable(address)
+        );
+        usage(message).because(error.in_one_line()).next(CORRECT_ADDRESS)
+    })
+}
+
+/// How an operator changes a node's address.
+pub(super) const CORRECT_ADDRESS: &str =
+    "correct `address` in /etc/symbolon/node.toml on that machine, and restart the node";
+
+/// Tries the address of a new node. Silence is only a warning, because the node may be started after the change.
+async fn try_new_node(
+    client: &Client,
+    entry: &v1::RosterNode,
+    leaving: &BTreeSet<u16>,
+) -> Result<Option<String>, Error> {
+    let Err(error) = while_waiting("trying the new node", client.reaches_new_node(entry)).await else {
+        return Ok(None);
+    };
+    let (node, address) = (entry.index, printable(&entry.address));
+    let mut leaving = leaving.iter().filter_map(|node| client.roster().node(*node));
+    let inherits_address = leaving.any(|node| node.address == entry.address);
+    if error.code == Code::NotTheNode && !inherits_address {
+        return Err(usage(format!("another server than node {node} answers at {address}"))
+            .because(error.in_one_line())
+            .next(format!(
+                "{CORRECT_ADDRESS}; then write its entry again with symbolon-node prepare"
+            )));
+    }
+    Ok(Some(format!(
+        "node {node} does not answer at {address}. If it runs, check that address and the firewall (UDP) before you agree"
+    )))
+}
+
+/// Refuses what the cluster would refuse, with the way out.
+pub(super) fn ready(answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<(), Error> {
+    let known = answers
+        .iter()
+        .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
+    let level = known.clone().map(|(_, status)| status.feature_level).max().unwrap_or(0);
+    if level == 0 || level >= REPLACED_SINCE {
+        return Ok(());
+    }
+    let old: Vec<String> = known
+        .filter(|(_, status)| status.build_level < REPLACED_SINCE)
+        .map(|(node, _)| node.to_string())
+        .collect();
+    let told = Error::new(
+        Code::UnknownVersion,
+        format!("feature level {level} is in force, and nodes can be replaced from {REPLACED_SINCE} on"),
+    );
+    if !old.is_empty() {
+        return Err(told
+            .because(format!("node {} runs an earlier build", old.join(" and ")))
+            .next("upgrade these nodes, then try again"));
+    }
+    let lost = lost(answers);
+    let held: Vec<String> = leaving
+        .iter()
+        .filter(|node| !lost.contains(node))
+        .map(u16::to_string)
+        .collect();
+    let give_up = held.iter().map(|node| format!("symbolon operator lost {node}"));
+    let give_up = Vec::from_iter(give_up).join(" && ");
+    Err(told
+        .because(format!(
+            "node {} ran an earlier build when it was last there",
+            held.join(" and ")
+        ))
+        .next(format!(
+            "{give_up}; a few seconds later the level rises, and this command works"
+        )))
+}
+
+/// What the operator should know before agreeing.
+fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
+    let mut risks = Vec::new();
+    for (node, answer) in answers {
+        let Ok(status) = answer else { continue };
+        if leaving.contains(node) {
+            risks.push(format!("node {node} still answers. It never counts again after this"));
+        } else if status.fragments_missing + status.fragments_unproven > 0 {
+            risks.push(format!(
+                "node {node} lacks {} fragments and cannot prove {}: their values may depend on the nodes that leave",
+                grouped(status.fragments_missing),
+                grouped(status.fragments_unproven)
+            ));
+        }
+    }
+    risks.extend(old_clients(answers));
+    risks
+}
+
+/// A warning about programs that may not follow a change of nodes.
+fn old_clients(answers: &[Answer]) -> Option<String> {
+    let old: BTreeSet<&String> = answers
+        .iter()
+        .filter_map(|(_, answer)| answer.as_ref().ok())
+        .flat_map(|status| &status.old_clients)
+        .collect();
+    let names = Vec::from_iter(old.into_iter().map(|name| printable(name))).join(", ");
+    (!names.is_empty()).then(|| format!(
+        "update these programs first. They use earlier builds of the client, which miss changes afterwards or refuse all nodes: {names}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answers(missing: &[Option<u64>]) -> Vec<Answer> {
+        let answer = |missing: &Option<u64>| match *missing {
+            None => Err(Error::new(Code::Unreachable, "silent")),
+            Some(fragments_missing) => Ok(v1::StatusReply {
+                fragments_missing,
+                ..v1::StatusReply::default()
+            }),
+        };
+        (1..).zip(missing.iter().map(answer)).collect()
+    }
+
+    #[test]
+    fn a_working_node_leaves_only_if_the_others_do_not_need_it() {
+        let replace_2 = |missing| enough_remain(&answers(missing), &BTreeSet::from([2]), 2);
+        replace_2(&[Some(0), Some(0), Some(0)]).unwrap();
+        replace_2(&[Some(7), None, Some(0)]).unwrap();
+        let wrong_node = replace_2(&[Some(0), Some(0), None]).unwrap_err();
+        assert!(wrong_node.message.contains("node 3 does not answer"), "{wrong_node}");
+        let needed = replace_2(&[Some(7), Some(0), Some(0)]).unwrap_err();
+        assert!(needed.message.contains("node 1 lacks fragments"), "{needed}");
+    }
+}

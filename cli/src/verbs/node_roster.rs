@@ -1,0 +1,37 @@
+//! `node accept-roster`: trusts a cluster again that was restored from before a change of nodes.
+
+use symbolon_wire::roster::Roster;
+
+use crate::agree;
+use crate::failure::Error;
+use crate::output::{Record, printable, say};
+use crate::session::{endpoint, roster_file, went_back};
+use crate::settings::{Readers, Settings, replace_file};
+
+pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
+    let endpoint = endpoint(settings)?;
+    let Some((known, shown)) = went_back(settings, &endpoint).await? else {
+        say("the cluster shows no earlier roster than this machine knows: nothing to accept");
+        return Ok(crate::DONE);
+    };
+    say(&format!(
+        "this machine knows {}\nthe cluster shows  {}\n\
+         warning: replaced nodes count again under that roster. Accept it only if operators have restored the cluster",
+        describe(known.newest()),
+        describe(shown.newest())
+    ));
+    if !yes {
+        agree::to("Accept?")?;
+    }
+    replace_file(&roster_file(settings, &endpoint), &shown.encoded(), Readers::Owner)?;
+    settings
+        .output
+        .one(&Record::new().with("roster", shown.newest().version))?;
+    Ok(crate::DONE)
+}
+
+fn describe(roster: &Roster) -> String {
+    let nodes = roster.nodes.iter();
+    let nodes = nodes.map(|node| format!("node {} at {}", node.index, printable(&node.address)));
+    format!("roster {}: {}", roster.version, Vec::from_iter(nodes).join(", "))
+}

@@ -1,0 +1,36 @@
+//! Finds changes of nodes that this node has missed. After two replacements it may know none of its peers, and a node that
+//! was itself replaced is no peer any more. So it asks as a client would: rosters prove themselves by their signatures.
+
+use crate::peers::Peers;
+use std::sync::Arc;
+use std::time::Duration;
+use symbolon_client::{Endpoint, Options, later_rosters};
+use symbolon_crypto::Hash;
+use symbolon_member::Member;
+
+/// How often a node asks while its log stands still.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Runs until the member ends.
+pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash) {
+    let (version, options) = (member.roster.version, Options::default());
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let strangers = peers.take_strangers();
+        if member.log_moves() {
+            continue;
+        }
+        let others = member.roster.nodes.iter().filter(|node| node.index != member.node);
+        let hosts = others.map(|node| node.address.clone());
+        let hosts = hosts.chain(strangers.iter().map(ToString::to_string)).collect();
+        // An error is the usual case: the others are down, or know no later roster.
+        let Ok(rosters) = later_rosters(&Endpoint::new(hosts, genesis), Some(version), &options).await else {
+            continue;
+        };
+        if rosters.of_hash(&member.roster.hash).is_none() {
+            // The cluster was restored, and has taken another way since.
+            continue;
+        }
+        peers.show_rosters(rosters.steps_after(version).to_vec());
+    }
+}
