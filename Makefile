@@ -84,7 +84,9 @@ soak: sabotaged
 		SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=20 SYMBOLON_PAUSE_S=70 SYMBOLON_TOWNS=20 $(TEST)
 
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
+# Before that, whether five drivers verify the server of their lease.
 test-servers: build
+	PATH=$(CURDIR)/target/debug:$$PATH clients/leases/drivers
 	clients/rotation/versions
 
 # A Debian package, named at the end.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use symbolon_client::voucher::{Vouched, Voucher};
 use symbolon_client::{Code, Error};
-use symbolon_rotation::lease::{Holder, New};
+use symbolon_rotation::lease::{Created, Holder, New};
 use symbolon_rotation::password::Password;
 use tokio::time::{Instant, timeout};
 
@@ -12,8 +12,9 @@ use crate::daemon::Gateway;
 use crate::database::Served;
 use crate::limits::{FIRST_TERM_S, OTHERS_WITHIN, OUTAGE_S, TERM_S_MAX, TERM_S_MIN, VOUCHER_S, WORK_WITHIN};
 use crate::messages::{Granted, LIST, LeaseId, Listing, Login};
+use crate::records::told;
 use crate::roles::{Role, RoleName, parse, path_of};
-use crate::{is_refusal, lock};
+use crate::{is_outage, line, lock};
 
 /// Letters of a password. The program chooses it, and must not open the account to others.
 const PASSWORD: std::ops::RangeInclusive<usize> = 32..=128;
@@ -49,15 +50,30 @@ impl Gateway {
             password,
             term_s: role.for_s.min(FIRST_TERM_S),
             now_s: self.now_ms() / 1000,
+            options: role.options(),
         };
-        let account = served
-            .work(until, &new, |lender, new| Box::pin(lender.make(new)))
-            .await?;
-        lock(&served.seen).begun += 1;
+        let created = served.work(until, &new, |lender, new| Box::pin(lender.make(new))).await;
+        let problem = match &created {
+            Ok(Created { missing, .. }) => missing.first().map(|first| {
+                let (count, first) = (missing.len(), line(&told(first.clone())));
+                format!(
+                    "makes leases of {} without {count} of its privileges: {first}",
+                    lease_id.role
+                )
+            }),
+            // Other errors are about this request or the whole database, and not about the role.
+            Err(error) if error.code != Code::Local => return Err(error.clone()),
+            Err(error) => Some(format!("cannot make leases of {}: {}", lease_id.role, line(error))),
+        };
+        let mut seen = lock(&served.seen);
+        seen.note_role(&lease_id.role.role, problem.clone());
+        let account = created?.account;
+        seen.begun += 1;
         Ok(Granted {
             lease_id,
             lease_duration: account.left_s(),
             data: Login { username: account.name },
+            warnings: problem.iter().map(|problem| format!("the gateway {problem}")).collect(),
         })
     }
 
@@ -69,7 +85,11 @@ impl Gateway {
                 self.set_clock().await;
                 fresh(self.age_s(&vouched)).map(|()| role.for_s)?
             }
-            Err(error) if is_refusal(&error) => return Err(error),
+            Err(error) if !is_outage(&error) => {
+                // A later outage must not bring back a role that was removed or cannot be read.
+                lock(&self.terms).remove(&lease_id.role);
+                return Err(error);
+            }
             // Then the program cannot get a new voucher either.
             Err(error) => {
                 let known = lock(&self.terms).get(&lease_id.role).copied();
@@ -89,6 +109,7 @@ impl Gateway {
             lease_id,
             lease_duration,
             data: (),
+            warnings: Vec::new(),
         })
     }
 
@@ -220,6 +241,21 @@ mod tests {
             [100, 3_000, 3_601].map(|age_s| in_outage(900, age_s)),
             [Some(900), Some(600), None]
         );
+    }
+
+    #[test]
+    fn only_missing_nodes_count_as_an_outage() {
+        let is = |code| is_outage(&Error::new(code, ""));
+        assert!(is(Code::NoQuorum) && is(Code::Unreachable));
+        let others = [
+            Code::Local,
+            Code::Internal,
+            Code::NodeAtFault,
+            Code::AuthorAtFault,
+            Code::Diverged,
+            Code::Denied,
+        ];
+        assert!(!others.into_iter().any(is));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use symbolon_rotation::records::Database;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use crate::limits::{IDLE_MAX, RETRY_EVERY, SESSIONS_MAX};
+use crate::limits::{IDLE_MAX, RETRY_EVERY, ROLE_PROBLEM_REPORTED_FOR, SESSIONS_MAX};
 use crate::messages::{Listed, Listing};
 use crate::records::told;
 use crate::{line, lock};
@@ -58,6 +58,8 @@ impl Served {
                 refused: None,
             };
             lock(&self.idle).clear();
+            // `database add` has run again, which is the remedy for missing privileges.
+            lock(&self.seen).role_problems.clear();
         }
     }
 
@@ -154,6 +156,8 @@ pub(crate) struct Seen {
     pub(crate) replicas: Option<String>,
     /// Accounts that could not be shut out or dropped: when that was last tried, and why it failed.
     pub(crate) stuck: BTreeMap<Id, (Instant, String)>,
+    /// By role: when its latest lease failed or lacked privileges, and why.
+    role_problems: BTreeMap<String, (Instant, String)>,
     /// Leases that this process has begun.
     pub(crate) begun: u64,
 }
@@ -166,6 +170,14 @@ impl Seen {
             self.stuck.retain(|id, _| there.contains(id));
             (self.accounts, self.at) = (accounts, Some(Instant::now()));
         }
+    }
+
+    /// Notes what was wrong with the latest lease of a role, if anything.
+    pub(crate) fn note_role(&mut self, role: &str, problem: Option<String>) {
+        match problem {
+            Some(problem) => self.role_problems.insert(role.to_owned(), (Instant::now(), problem)),
+            None => self.role_problems.remove(role),
+        };
     }
 
     /// Notes how the work on an account has ended.
@@ -215,6 +227,8 @@ impl Seen {
             .replicas
             .as_ref()
             .map(|why| format!("cannot end leases on a replica of {database}: {why}"));
-        away.or(stuck).or(replicas)
+        let mut role_problems = self.role_problems.values();
+        let role = role_problems.find(|(since, _)| since.elapsed() < ROLE_PROBLEM_REPORTED_FOR);
+        away.or(stuck).or(replicas).or(role.map(|(_, problem)| problem.clone()))
     }
 }

@@ -1,15 +1,16 @@
 //! A lease, as its program holds it.
 
+use std::path::Path;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
-use symbolon_client::voucher::Voucher;
+use symbolon_client::voucher::{Voucher, marked};
 use symbolon_client::{Client, Code, Error, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::address::{Address, Kind};
 use symbolon_rotation::lease::Id;
 use symbolon_rotation::password::Password;
+use symbolon_wire::limits::TEXT_BYTES_MAX;
+use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::ask::Request;
@@ -24,8 +25,8 @@ const SETTLED: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_secs(3);
 /// The pauses after which a new lease is asked for again, ms: gateways restart, and turn programs away when they are full.
 const PAUSES_MS: [u64; 3] = [300, 1_000, 2_000];
-/// What a URL cannot hold as it is.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.');
+/// The bytes of a purpose that are reserved for the marks of a renewal.
+const MARKS_BYTES: usize = " [renewal] [lease 0123456789]".len();
 
 /// An account on a database. [`Self::keep`] renews it, [`Self::end`] ends it; without both it ends with its term.
 #[derive(Debug)]
@@ -38,6 +39,7 @@ pub struct Lease {
     voucher: Voucher,
     user: String,
     password: Password,
+    warnings: Vec<String>,
 }
 
 impl Lease {
@@ -59,6 +61,7 @@ impl Lease {
             voucher,
             user: String::new(),
             password: Password::random(),
+            warnings: Vec::new(),
         };
         let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
         loop {
@@ -69,6 +72,7 @@ impl Lease {
                 (Ok(granted), _) => {
                     return Ok(Self {
                         user: granted.data.username,
+                        warnings: granted.warnings,
                         ..lease
                     });
                 }
@@ -101,37 +105,22 @@ impl Lease {
         &self.password
     }
 
-    /// Its database.
+    /// Returns its role's record, which says where the database is and how to verify it.
     #[must_use]
-    pub fn address(&self) -> &Address {
-        &self.role.address
+    pub fn record(&self) -> &Role {
+        &self.role
     }
 
-    /// The whole login, in the form that most clients take.
+    /// Returns the gateway's warnings about this account.
     #[must_use]
-    pub fn url(&self) -> SecretBytes {
-        let address = Address {
-            name: utf8_percent_encode(&self.address().name, ESCAPED).to_string(),
-            ..self.address().clone()
-        };
-        let (scheme, settings) = match (address.kind, address.tls) {
-            (Kind::Postgres, true) => ("postgresql", "?sslmode=require"),
-            (Kind::Postgres, false) => ("postgresql", "?sslmode=disable"),
-            (Kind::Mysql, _) => ("mysql", ""),
-            (Kind::Redis, true) => ("rediss", ""),
-            (Kind::Redis, false) => ("redis", ""),
-        };
-        let parts = [
-            scheme,
-            "://",
-            &self.user,
-            ":",
-            self.password.expose(),
-            "@",
-            &address.to_string(),
-            settings,
-        ];
-        SecretBytes::from_vec(parts.concat().into_bytes())
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Returns the credentials and the address as a URL. `ca_file` holds the certificates that the program should trust.
+    #[must_use]
+    pub fn url(&self, ca_file: Option<&Path>) -> SecretBytes {
+        self.role.url(&self.user, &self.password, ca_file)
     }
 
     /// Renews the lease at half of each term, and asks the nodes at least this often whether the right holds. Returns why the
@@ -175,7 +164,9 @@ impl Lease {
 
     /// Gets a new voucher. While the nodes do not answer, the last one stays.
     async fn read_again(&mut self) -> Result<(), Error> {
-        match timeout(OTHERS_WITHIN, vouch(&self.client, &self.name, &self.purpose)).await {
+        let words = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - MARKS_BYTES);
+        let purpose = marked(self.purpose.get(..words).unwrap_or_default(), RENEWAL_MARK);
+        match timeout(OTHERS_WITHIN, vouch(&self.client, &self.name, &purpose)).await {
             Ok(Ok(read)) => (self.role, self.voucher) = read,
             Ok(Err(error)) if is_refusal(&error) => return Err(error),
             Ok(Err(_)) | Err(_) => {}

@@ -26,6 +26,9 @@ pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(300);
 /// Between two runs of the rotations, and two reports of the same trouble.
 pub(crate) const HOURLY: Duration = Duration::from_secs(3_600);
 
+/// How long a role's failed or incomplete lease is reported, unless a later lease of that role is complete.
+pub(crate) const ROLE_PROBLEM_REPORTED_FOR: Duration = Duration::from_secs(86_400);
+
 /// How long the cluster or a replica may hold up a request or a sweep.
 pub(crate) const OTHERS_WITHIN: Duration = Duration::from_secs(4);
 /// How long a request may take at the database.

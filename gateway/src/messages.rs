@@ -77,6 +77,9 @@ pub(crate) struct Granted<D> {
     /// Seconds.
     pub(crate) lease_duration: u64,
     pub(crate) data: D,
+    /// What the program's user should know. Gateways of earlier builds send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

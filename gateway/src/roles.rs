@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use symbolon_client::{Code, Error, Opened};
 use symbolon_rotation::address::Address;
+use symbolon_rotation::lease::{Options, SetRole};
 use symbolon_rotation::records::{find, write};
 use symbolon_wire::path::Path;
 
@@ -72,6 +73,35 @@ pub struct Role {
     pub address: Address,
     /// Where they find its gateways.
     pub gateways: Vec<Contact>,
+    /// How programs verify the database's certificate. It is missing if the database has no TLS, and in roles of earlier
+    /// builds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Verification>,
+    /// When sessions on PostgreSQL act as the account `like`.
+    #[serde(default)]
+    pub set_role: SetRole,
+}
+
+impl Role {
+    /// Returns the settings for the accounts of this role.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        Options {
+            requires_tls: self.verification.is_some(),
+            set_role: self.set_role,
+        }
+    }
+}
+
+/// Programs check the database's certificate chain and host name, as the gateway does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    /// Whether a program trusts only `ca`, and not the CAs of its own machine too.
+    #[serde(default)]
+    pub only_ca: bool,
+    /// The certificates to trust, as PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
 }
 
 /// How to reach a gateway.

@@ -101,15 +101,20 @@ impl Address {
                 "run it without --replica",
             ));
         }
+        let invalid = || Trouble::new(format!("{text} is no address of a server"), "--replica HOST:PORT");
+        self.at(text).ok_or_else(invalid)
+    }
+
+    /// Returns the same database at `HOST:PORT`, or `None` if the text has another form.
+    #[must_use]
+    pub fn at(&self, text: &str) -> Option<Self> {
         let url = Url::parse(&format!("copy://{text}")).ok();
         let url = url.filter(|url| url.username().is_empty() && url.path().is_empty() && url.query().is_none());
         let host = url
             .as_ref()
             .and_then(|url| url.host_str())
-            .filter(|host| !host.is_empty());
-        let host =
-            host.ok_or_else(|| Trouble::new(format!("{text} is no address of a server"), "--replica HOST:PORT"))?;
-        Ok(Self {
+            .filter(|host| !host.is_empty())?;
+        Some(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: url.as_ref().and_then(Url::port).unwrap_or(self.kind.port()),
             ..self.clone()

@@ -19,6 +19,8 @@ mod redis;
 pub mod server;
 pub mod turn;
 
+pub use mysql::{Grant, UnknownSyntax, parse_grant};
+
 /// Why something was not done, with what the user can do about it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

@@ -63,7 +63,13 @@ pub trait Setup {
     /// can log in and have no special rights, as far as this user may pass that on.
     async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, Trouble>;
 
-    /// Fails unless this user may change `account`.
+    /// Takes the managing account out of the logins that it neither rotates nor lends, on servers where membership affects
+    /// how it logs in. Earlier builds made it a member of all. Returns the logins that it has left.
+    async fn leave_unused(&mut self, _manager: &str, _lent: &[String]) -> Result<Vec<String>, Trouble> {
+        Ok(Vec::new())
+    }
+
+    /// Fails unless this user may change `account`, and joins it where that is necessary.
     async fn may_change(&mut self, account: &str) -> Result<(), Trouble>;
 
     /// Whether `account` takes turns with `owner`.

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use symbolon_rotation::Trouble;
 use symbolon_rotation::address::Address;
-use symbolon_rotation::lease::{Account, Holder, Id, Lender, New};
+use symbolon_rotation::lease::{Account, Holder, Id, Lender, New, Options, SetRole};
 use symbolon_rotation::password::Password;
 use symbolon_rotation::records::Database;
 use symbolon_rotation::server::log_in;
@@ -44,6 +44,7 @@ impl Lease {
             password: &self.password,
             term_s: 120,
             now_s: UNIX_EPOCH.elapsed().unwrap().as_secs(),
+            options: Options::default(),
         }
     }
 
@@ -93,6 +94,9 @@ async fn managed(server: &impl Live, user: &str) -> Database {
             .all(|account| !account.starts_with(&format!("{MANAGER}_"))),
         "{accounts:?}"
     );
+    // As `lease add` does.
+    let mut manager = log_in(&address, user, &password).await.unwrap();
+    manager.may_lend("shop").await.unwrap();
     Database {
         address,
         user: user.to_owned(),
@@ -120,10 +124,13 @@ async fn a_lease_works_until_it_ends_with_its_sessions(server: impl Live) {
     let mut lender = lender(&server).await;
     let lease = Lease::random();
     let refused = lender
-        .try_out(&New {
-            like: "nobody",
-            ..lease.asked()
-        })
+        .try_out(
+            &New {
+                like: "nobody",
+                ..lease.asked()
+            },
+            server.address(),
+        )
         .await
         .unwrap_err();
     assert!(refused.message.contains("has no account nobody"), "{refused:?}");
@@ -138,7 +145,7 @@ async fn a_lease_works_until_it_ends_with_its_sessions(server: impl Live) {
         refused.message.contains("60 min behind") && refused.next.contains("NTP"),
         "{refused:?}"
     );
-    lender.try_out(&lease.asked()).await.unwrap();
+    lender.try_out(&lease.asked(), server.address()).await.unwrap();
     assert_eq!(lender.list().await.unwrap(), []);
 
     let lease = Lease::made(&mut lender).await;
@@ -399,25 +406,21 @@ async fn on_postgres_a_group_lends_its_rights_and_an_admin_does_not() {
     let like = |like| New { like, ..lease.asked() };
     assert!(
         lender
-            .try_out(&like("deputy"))
+            .try_out(&like("deputy"), &server.address)
             .await
             .unwrap_err()
             .message
             .contains("is an admin")
     );
-    assert!(
-        lender
-            .try_out(&like("shop"))
-            .await
-            .unwrap()
-            .unwrap()
-            .contains("NOLOGIN")
-    );
-    let refused = lender.try_out(&like("Read Only")).await.unwrap_err();
+    assert!(lender.try_out(&like("shop"), &server.address).await.unwrap()[0].contains("NOLOGIN"));
+    let refused = lender.try_out(&like("Read Only"), &server.address).await.unwrap_err();
     server
         .run("admin", "admin", refused.next.strip_prefix("as an admin: ").unwrap())
         .await;
-    assert_eq!(lender.try_out(&like("Read Only")).await.unwrap(), None);
+    assert_eq!(
+        lender.try_out(&like("Read Only"), &server.address).await.unwrap(),
+        [""; 0]
+    );
     lender.make(&like("Read Only")).await.unwrap();
     let session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
     assert_eq!(
@@ -546,4 +549,137 @@ async fn on_redis_leases_outlast_a_restart_reach_replicas_and_are_no_admins() {
             .unwrap()
             .contains(&lease.user())
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_postgres_a_role_that_has_become_an_admin_gets_no_lease_and_loses_those_it_has() {
+    let server = Server::start().await;
+    let mut lender = lender(&server).await;
+    let lease = Lease::made(&mut lender).await;
+    server.run("admin", "admin", "ALTER ROLE shop CREATEROLE").await;
+    let refused = lender.make(&Lease::random().asked()).await.unwrap_err();
+    assert!(refused.message.contains("is an admin"), "{refused:?}");
+    assert!(
+        lender
+            .renew(&lease.id, &lease.holder, 900)
+            .await
+            .unwrap_err()
+            .is_final()
+    );
+    assert!(lease.session(&server).await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_postgres_the_managing_account_is_only_in_the_accounts_that_it_uses() {
+    let server = Server::start().await;
+    server
+        .run(
+            "admin",
+            "admin",
+            "CREATE ROLE rds_iam; CREATE ROLE analyst LOGIN IN ROLE rds_iam",
+        )
+        .await;
+    managed(&server, MANAGER).await;
+    let admin = server.client("admin", "admin").await.unwrap();
+    let is_in = async |role: &str| -> bool {
+        let query = format!("SELECT pg_has_role('{MANAGER}', '{role}', 'MEMBER')");
+        admin.query_one(&query, &[]).await.unwrap().get(0)
+    };
+    assert!(is_in("shop").await && !is_in("rds_iam").await);
+
+    // As earlier builds have left it.
+    server
+        .run(
+            "admin",
+            "admin",
+            &format!("GRANT analyst TO {MANAGER} WITH ADMIN OPTION"),
+        )
+        .await;
+    let mut session = log_in(&server.address, "admin", &Password::new("admin")).await.unwrap();
+    let left = session.leave_unused(MANAGER, &["shop".to_owned()]).await.unwrap();
+    assert_eq!(left, ["analyst"]);
+    assert!(is_in("shop").await && !is_in("rds_iam").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_postgres_a_lease_that_keeps_its_own_role_cancels_its_queries_and_has_the_default_privileges() {
+    let server = Server::start().await;
+    server
+        .run("admin", "admin", "CREATE ROLE reports LOGIN PASSWORD 'reports'")
+        .await;
+    server
+        .run(
+            "shop",
+            "s3cret",
+            "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reports",
+        )
+        .await;
+    let (mut lender, lease) = (lender(&server).await, Lease::random());
+    let options = Options {
+        set_role: SetRole::Never,
+        ..Options::default()
+    };
+    lender
+        .make(&New {
+            options,
+            ..lease.asked()
+        })
+        .await
+        .unwrap();
+    let client = async || server.client(&lease.user(), lease.password.expose()).await.unwrap();
+    let (first, second) = (client().await, client().await);
+    let pid: i32 = first.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+    let work = format!("SELECT pg_cancel_backend({pid}); CREATE TABLE public.made (id int)");
+    second.batch_execute(&work).await.unwrap();
+    server.run("reports", "reports", "SELECT * FROM made").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_mysql_the_name_of_a_column_does_not_run_as_sql() {
+    let server = Mysql::start().await;
+    let column = "`a) ON shop.t TO x; GRANT ALL ON payroll.* TO shop; -- , (b`";
+    let setup = format!(
+        "CREATE DATABASE payroll; CREATE TABLE t ({column} int); GRANT UPDATE ({column}) ON shop.t TO shop@'%'"
+    );
+    server.run(&setup).await;
+    let lease = Lease::made(&mut lender(&server).await).await;
+    let mut session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
+    let update = sqlx::raw_sql(sqlx::AssertSqlSafe(format!("UPDATE t SET {column} = 1")));
+    update.execute(&mut session).await.unwrap();
+    assert_eq!(
+        server
+            .number("SELECT count(*) FROM mysql.db WHERE Db = 'payroll'")
+            .await,
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_mysql_a_lease_has_the_limits_of_its_account_and_survives_a_new_grant() {
+    let server = Mysql::start().await;
+    let mut lender = lender(&server).await;
+    server
+        .run("GRANT SELECT ON mysql.time_zone TO shop@'%'; GRANT FILE ON *.* TO shop@'%'")
+        .await;
+    let lease = Lease::random();
+    let created = lender.make(&lease.asked()).await.unwrap();
+    assert!(
+        created
+            .missing
+            .iter()
+            .any(|missing| missing.because.concat().contains("FILE")),
+        "{created:?}"
+    );
+    assert!(lease.session(&server).await.unwrap().works().await);
+
+    server
+        .run("ALTER USER shop@'%' REQUIRE SUBJECT '/CN=shop' WITH MAX_QUERIES_PER_HOUR 70 ACCOUNT LOCK")
+        .await;
+    let lease = Lease::made(&mut lender).await;
+    let copied = format!(
+        "SELECT count(*) FROM mysql.user WHERE User = '{}' AND x509_subject = '/CN=shop' AND max_questions = 70",
+        lease.user()
+    );
+    assert_eq!(server.number(&copied).await, 1);
+    assert!(lease.session(&server).await.is_none(), "it has no certificate");
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
 use symbolon_client::Client;
 use symbolon_gateway::limits::{TERM_S_MAX, TERM_S_MIN};
 use symbolon_gateway::operate::{self, Listed};
 use symbolon_gateway::records::{Cluster, failed, told};
-use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, path_of};
-use symbolon_rotation::lease::{Holder, Id, Lender, New};
+use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
+use symbolon_rotation::lease::{Holder, Id, Lender, New, SetRole};
 use symbolon_rotation::password::Password;
 use symbolon_rotation::records::{self, Database, database, find};
 use symbolon_wire::Code;
@@ -17,7 +17,7 @@ use symbolon_wire::ids::PrincipalKind;
 
 use super::access::readers;
 use crate::agree;
-use crate::failure::{Error, show, usage};
+use crate::failure::{Error, local, show, usage};
 use crate::output::{Record, counted, printable, say};
 use crate::progress::while_waiting;
 use crate::session::connect_for_long;
@@ -73,9 +73,77 @@ pub(crate) struct Add {
     /// How long an account lasts after each renewal, from 30s to 24h
     #[arg(long = "for", value_parser = parse_duration, default_value = "15m", value_name = "TIME")]
     term: Duration,
+    /// Where programs connect instead of the database's own address, such as a connection pooler
+    #[arg(long, value_name = "HOST:PORT")]
+    address: Option<String>,
+    /// On PostgreSQL: when sessions act as the --like account, which keeps them from cancelling their own queries
+    #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
+    set_role: SetRoleChoice,
     /// Do not ask, also if policies let others than operators use it at once
     #[arg(long)]
     yes: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum SetRoleChoice {
+    Auto,
+    Always,
+    Never,
+}
+
+fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
+    let encode = |der| pem_rfc7468::encode_string("CERTIFICATE", pem_rfc7468::LineEnding::LF, der);
+    let pem: Result<String, _> = certificates.map(encode).collect();
+    pem.map_err(|error| local(format!("a CA's certificate cannot be written: {error}")))
+}
+
+/// Returns the certificates that a program on this machine should trust, as PEM.
+pub(super) fn certificates_for(verification: &Verification) -> Result<String, Error> {
+    let mut pem = verification.ca.clone().unwrap_or_default();
+    if !verification.only_ca {
+        pem += &to_pem(symbolon_web::trusted_certificates().iter().map(AsRef::as_ref))?;
+    }
+    if pem.is_empty() {
+        return Err(
+            local("this machine trusts no CA, so the database's certificate cannot be verified")
+                .next("install the package ca-certificates, or name the CA's file in SSL_CERT_FILE"),
+        );
+    }
+    Ok(pem)
+}
+
+/// Returns a warning if an earlier build has added this role, so that programs do not verify its database.
+pub(super) fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
+    (role.address.tls && role.verification.is_none()).then(|| {
+        format!(
+            "programs do not verify the certificate of the database of {name}, because an earlier version added that role. \
+             An operator fixes it with: symbolon lease add {name} --like {} --for {}s --set-role always",
+            role.like, role.for_s
+        )
+    })
+}
+
+/// Returns how programs verify a database with TLS. If this machine trusts other CAs than the system's, these are stored.
+fn verification() -> Result<Verification, Error> {
+    let (trusted, system) = (
+        symbolon_web::trusted_certificates(),
+        symbolon_web::system_certificates(),
+    );
+    let own: Vec<&[u8]> = trusted
+        .iter()
+        .filter(|ca| !system.contains(ca))
+        .map(AsRef::as_ref)
+        .collect();
+    Ok(Verification {
+        only_ca: !own.is_empty() && own.len() == trusted.len(),
+        ca: Some(to_pem(own.into_iter())?).filter(|pem| !pem.is_empty()),
+    })
+}
+
+/// Returns the accounts whose rights the roles of this database lend.
+pub(super) async fn lent_accounts(cluster: &Cluster, database: &str) -> Result<Vec<String>, Error> {
+    let roles = roles(cluster, &path_of(database)).await?;
+    Ok(roles.into_iter().map(|(_, role)| role.like).collect())
 }
 
 pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Error> {
@@ -91,7 +159,11 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
                     .with("for", span(role.for_s))
                     .with("gateways", Vec::from_iter(gateways))
             };
-            let all: Vec<Record> = roles(&cluster, LEASES).await?.into_iter().map(shown).collect();
+            let roles = roles(&cluster, LEASES).await?;
+            for warning in roles.iter().filter_map(|(name, role)| unverified_warning(name, role)) {
+                say(&format!("warning: {}", printable(&warning)));
+            }
+            let all: Vec<Record> = roles.into_iter().map(shown).collect();
             settings.output.list(&all, "no role yet: symbolon lease add")
         }
         Leases::Remove { role } => remove(&cluster, role).await,
@@ -111,7 +183,24 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
         .await
         .map_err(failed)?;
     let (_, Gateways { gateways, .. }) = gateways.ok_or_else(|| no_gateway(&name.database))?;
-    if let Some(warning) = while_waiting("trying an account", try_out(&cluster.client, new, &record)).await? {
+    let address = match &new.address {
+        Some(text) => record.address.at(text),
+        None => Some(record.address.clone()),
+    };
+    let address = address.ok_or_else(|| usage("--address is written HOST or HOST:PORT"))?;
+    let role = Role {
+        like: new.like.clone(),
+        for_s,
+        verification: address.tls.then(verification).transpose()?,
+        address,
+        gateways,
+        set_role: match new.set_role {
+            SetRoleChoice::Auto => SetRole::Auto,
+            SetRoleChoice::Always => SetRole::Always,
+            SetRoleChoice::Never => SetRole::Never,
+        },
+    };
+    for warning in while_waiting("trying an account", try_out(&cluster.client, name, &role, &record)).await? {
         say(&format!("warning: {}", printable(&warning)));
     }
     // Policies that were written for other secrets may cover this one.
@@ -129,12 +218,6 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
         agree::to("Make it?")?;
     }
-    let role = Role {
-        like: new.like.clone(),
-        for_s,
-        address: record.address,
-        gateways,
-    };
     records::write(cluster, &path, &role, None).await.map_err(failed)?;
     say(&format!(
         "{name}: accounts with the rights of {}, for {} after each renewal",
@@ -148,8 +231,8 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     Ok(())
 }
 
-async fn try_out(client: &Client, asked: &Add, record: &Database) -> Result<Option<String>, Error> {
-    let mut lender = Lender::log_in(&asked.role.database, record, &record.address)
+async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
+    let mut lender = Lender::log_in(&name.database, record, &record.address)
         .await
         .map_err(told)?;
     let new = New {
@@ -157,15 +240,16 @@ async fn try_out(client: &Client, asked: &Add, record: &Database) -> Result<Opti
         holder: &Holder {
             principal: client.identity().principal().to_string(),
             key: String::new(),
-            role: asked.role.role.clone(),
+            role: name.role.clone(),
             name: "lease-add".to_owned(),
         },
-        like: &asked.like,
+        like: &role.like,
         password: &Password::random(),
         term_s: TERM_S_MIN,
         now_s: client.ask_the_time().await / 1000,
+        options: role.options(),
     };
-    lender.try_out(&new).await.map_err(told)
+    lender.try_out(&new, &role.address).await.map_err(told)
 }
 
 fn no_gateway(database: &str) -> Error {

@@ -8,6 +8,7 @@ mod account;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 pub use account::{Account, Holder, Id};
@@ -17,7 +18,7 @@ use crate::address::Address;
 use crate::managed::manager;
 use crate::password::Password;
 use crate::records::Database;
-use crate::server::{Server, log_in};
+use crate::server::{Server, log_in, prove};
 use crate::{Fault, Trouble};
 
 /// How far a server's clock may be off when a lease begins. Setting it right moves the ends of all leases by as much.
@@ -41,6 +42,40 @@ pub struct New<'a> {
     pub term_s: u64,
     /// The cluster's time, s since 1970.
     pub now_s: u64,
+    /// What its role says beyond the account.
+    pub options: Options,
+}
+
+/// Settings of a role that affect its accounts.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Whether the account rejects unencrypted connections, on servers where an account can.
+    pub requires_tls: bool,
+    /// When its sessions act as the account that it copies, on PostgreSQL.
+    pub set_role: SetRole,
+}
+
+/// When the sessions of a lease on PostgreSQL switch to the role's account. New objects then belong to that account
+/// immediately, but a session can no longer see or cancel the other queries of its lease.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SetRole {
+    /// In each session. Roles of earlier builds do this.
+    #[default]
+    Always,
+    /// If the account can create or owns objects, or the database uses row security.
+    Auto,
+    /// In no session. New objects go to the account when the lease is revoked.
+    Never,
+}
+
+/// A new account.
+#[derive(Debug)]
+pub struct Created {
+    /// The account.
+    pub account: Account,
+    /// The privileges of its role that it lacks, because the managing account may not pass them on.
+    pub missing: Vec<Trouble>,
 }
 
 /// The statements of one kind of server.
@@ -49,8 +84,11 @@ pub trait Leases {
     /// Sets up a session for the calls below.
     async fn prepare(&mut self) -> Result<(), Trouble>;
 
-    /// Fails unless leases can get the rights of this account. Returns a warning, if there is one.
-    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble>;
+    /// Returns whether an account can create others, directly or through a role. Such a lease could outlive its TTL.
+    async fn has_admin_rights(&mut self, account: &str) -> Result<bool, Trouble>;
+
+    /// Prepares for leases with the rights of this account, or fails if there can be none. Returns warnings.
+    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, Trouble>;
 
     /// The server's clock, and the account of one lease or of all.
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble>;
@@ -58,8 +96,9 @@ pub trait Leases {
     /// Makes an account with its holder and its end. It gives nobody access to one that exists.
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), Trouble>;
 
-    /// Gives a new account what it still lacks.
-    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<(), Trouble>;
+    /// Gives a new account what it still lacks. Returns the privileges that could not be given; a restriction that cannot be
+    /// given is an error.
+    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<Trouble>, Trouble>;
 
     /// Moves the end.
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble>;
@@ -114,7 +153,8 @@ impl Lender {
     }
 
     /// Makes the account, or finishes it if the same holder has asked before.
-    pub async fn make(&mut self, new: &New<'_>) -> Result<Account, Trouble> {
+    pub async fn make(&mut self, new: &New<'_>) -> Result<Created, Trouble> {
+        self.reject_admin(new.like).await?;
         let (now_s, mut found) = self.server.leases(Some(new.id)).await?;
         self.check_clock(now_s, new.now_s)?;
         let mut found = found.pop();
@@ -127,9 +167,19 @@ impl Lender {
             }
         }
         let account = held(found, new.id, new.holder)?;
-        self.server.equip(&account, new).await?;
+        let missing = self.server.equip(&account, new).await?;
         self.server.mirror(Some(new.id)).await?;
-        Ok(account)
+        Ok(Created { account, missing })
+    }
+
+    async fn reject_admin(&mut self, like: &str) -> Result<(), Trouble> {
+        match self.server.has_admin_rights(like).await? {
+            true => Err(Trouble::new(
+                format!("{like} is an admin of the server, so its leases could outlive their end"),
+                "revoke its admin rights, or name an ordinary account with symbolon lease add --like",
+            )),
+            false => Ok(()),
+        }
     }
 
     fn check_clock(&self, its_s: u64, now_s: u64) -> Result<(), Trouble> {
@@ -149,6 +199,18 @@ impl Lender {
     /// Moves the end to `term_s` from now, unless the lease is over or ends later. Returns the seconds that are left.
     pub async fn renew(&mut self, id: &Id, holder: &Holder, term_s: u64) -> Result<u64, Trouble> {
         let account = held(self.find(id).await?, id, holder)?;
+        // A lease inherits what its role's account, or a role of that account, is granted later.
+        if self.server.has_admin_rights(&account.name).await? {
+            self.end(id, None).await?;
+            let message = format!("lease {id} was revoked, because its role has become an admin of the server");
+            return Err(Trouble {
+                fault: Fault::Over,
+                ..Trouble::new(
+                    message,
+                    "revoke these rights, and look for accounts that the lease has created",
+                )
+            });
+        }
         let end_s = account.now_s + term_s;
         if account.marks.end < Some(end_s) {
             self.server.extend(&account, end_s).await?;
@@ -227,25 +289,29 @@ impl Lender {
         Ok(())
     }
 
-    /// Makes a lease, logs in with it as a program would, and drops it. Returns a warning, if there is one.
-    pub async fn try_out(&mut self, new: &New<'_>) -> Result<Option<String>, Trouble> {
-        let warning = self.server.may_lend(new.like).await?;
+    /// Makes a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
+    pub async fn try_out(&mut self, new: &New<'_>, address: &Address) -> Result<Vec<String>, Trouble> {
+        self.reject_admin(new.like).await?;
+        let mut warnings = self.server.may_lend(new.like).await?;
         let tried = match self.make(new).await {
-            Ok(account) => log_in(&self.address, &account.name, new.password).await.map(drop),
+            Ok(Created { account, mut missing }) => match missing.pop() {
+                Some(privilege) => Err(privilege),
+                None if *address == self.address => log_in(address, &account.name, new.password).await.map(drop),
+                None => prove(address, &account.name, new.password).await,
+            },
             Err(trouble) => Err(trouble),
         };
         let ended = self.end(new.id, None).await;
         let removed = self.remove(new.id, 0).await;
         match tried {
-            // On MySQL, `like` may be tied to the hosts of its programs.
-            Err(trouble) if trouble.fault == Fault::Login => ended.and(removed).map(|()| {
-                Some(format!(
-                    "{} does not let leases in from this machine: try one where {} may log in",
-                    self.address, new.like
-                ))
-            }),
-            tried => tried.and(ended).and(removed).map(|()| warning),
+            // On MySQL, `like` may be tied to the hosts or certificates of its programs.
+            Err(trouble) if trouble.fault == Fault::Login => warnings.push(format!(
+                "{address} does not let leases in from this machine: try one where {} may log in",
+                new.like
+            )),
+            tried => tried?,
         }
+        ended.and(removed).map(|()| warnings)
     }
 }
 
@@ -277,13 +343,5 @@ pub(crate) fn no_account(address: &Address, like: &str) -> Trouble {
     Trouble::new(
         format!("{address} has no account {like}, whose rights leases are to get"),
         "name another with symbolon lease add --like; or make it, and run the same symbolon database add again",
-    )
-}
-
-/// With the rights of an admin, a lease could keep itself alive.
-pub(crate) fn is_admin(like: &str) -> Trouble {
-    Trouble::new(
-        format!("{like} is an admin of the server, so its leases could outlive their end"),
-        "name an ordinary account with --like",
     )
 }

@@ -1,9 +1,11 @@
 //! The accounts that rotations need: the one that changes others, and twins.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 
 use super::grants::{Grant, difference};
-use super::{Mysql, cell, leases, name, named, quoted};
+use super::{Mysql, cell, leases, name, named, parse_grant, quoted};
 use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{Server, Setup, taken};
@@ -74,13 +76,16 @@ impl Setup for Mysql {
         };
         self.if_allowed(&format!("GRANT {ends} ON *.* TO {account}")).await?;
         self.run(&mark(manager).to(&account, true)).await?;
-        let unlocked = match self.is_mariadb {
+        let is_user = match self.is_mariadb {
             true => "User <> 'mariadb.sys'",
-            false => "account_locked = 'N'",
+            // A role is a locked account with an expired, empty password. Other locked accounts can be lent.
+            false => {
+                "User NOT LIKE 'mysql.%' AND NOT (account_locked = 'Y' AND password_expired = 'Y' AND authentication_string = '')"
+            }
         };
         let all = self
             .texts(&format!(
-                "SELECT DISTINCT User FROM mysql.user WHERE User <> '' AND Host <> '' AND {unlocked} \
+                "SELECT DISTINCT User FROM mysql.user WHERE User <> '' AND Host <> '' AND {is_user} \
                  AND Super_priv = 'N' AND Create_user_priv = 'N' ORDER BY User"
             ))
             .await?;
@@ -205,10 +210,25 @@ impl Mysql {
         Ok(!self.texts(&special).await?.is_empty())
     }
 
+    /// Returns what `SHOW GRANTS` lists for a quoted account or role, each grant with its recipient.
+    pub(super) async fn show_grants(&mut self, account: &str) -> Result<Vec<(Grant, String)>, Trouble> {
+        let mut grants = Vec::new();
+        for (number, line) in (1..).zip(self.texts(&format!("SHOW GRANTS FOR {account}")).await?) {
+            // The line is not quoted, because it may contain a password hash.
+            grants.extend(parse_grant(&line).map_err(|unknown| {
+                let message = format!("line {number} of SHOW GRANTS FOR {account} cannot be copied: {unknown}");
+                Trouble::new(message, "revoke that privilege, or report its form")
+            })?);
+        }
+        Ok(grants)
+    }
+
     async fn grants(&mut self, account: &str, host: &str) -> Result<Vec<Grant>, Trouble> {
         let account = named(account, host);
-        let lines = self.texts(&format!("SHOW GRANTS FOR {account}")).await?;
-        Ok(lines.iter().filter_map(|line| Grant::parse(line, &account)).collect())
+        let mut grants = self.show_grants(&account).await?;
+        // MariaDB also lists what everybody has, as granted to PUBLIC.
+        grants.retain(|(_, recipient)| recipient.eq_ignore_ascii_case(&account));
+        Ok(grants.into_iter().map(|(grant, _)| grant).collect())
     }
 
     pub(super) async fn all_grants(&mut self, account: &str) -> Result<Vec<Grant>, Trouble> {
@@ -298,7 +318,9 @@ impl Mysql {
         Ok(())
     }
 
-    pub(super) async fn copy_grants(&mut self, owner: &str, twin: &str) -> Result<(), Trouble> {
+    /// Gives `twin` the privileges of `owner`, and returns those that the managing account may not pass on.
+    pub(super) async fn copy_grants(&mut self, owner: &str, twin: &str) -> Result<Vec<Trouble>, Trouble> {
+        let mut missing = Vec::new();
         for (host, _) in self.hosts(owner).await? {
             let account = named(twin, &host);
             let (mut had, wanted) = (self.grants(twin, &host).await?, self.grants(owner, &host).await?);
@@ -311,17 +333,32 @@ impl Mysql {
                     false => self.run(&grant.from(&account)).await?,
                 }
             }
-            for grant in given {
-                match self.run(&grant.to(&account, false)).await {
-                    Err(trouble) if trouble.fault == Fault::Gone => {}
-                    Err(trouble) if trouble.fault == Fault::Rights => {
-                        return Err(trouble.because(format!("{owner} has it: {}", grant.to(&account, false))));
+            // With `AS`, a global privilege has the owner's partial revokes from the start, and not only a statement later.
+            let restricted_as = match wanted.iter().any(|grant| grant.is_taken) {
+                true => format!(" AS {}", named(owner, &host)),
+                false => String::new(),
+            };
+            let mut pending: Vec<Grant> = given.into_iter().rev().collect();
+            while let Some(grant) = pending.pop() {
+                let mut statement = grant.to(&account, false);
+                if grant.object.as_deref() == Some("*.*") {
+                    statement += &restricted_as;
+                }
+                let Err(trouble) = self.run(&statement).await else {
+                    continue;
+                };
+                match trouble.fault {
+                    // One privilege must not keep the others from the account.
+                    Fault::Gone | Fault::Rights if grant.rights.len() > 1 => pending.extend(grant.split()),
+                    Fault::Gone => {}
+                    Fault::Rights if !grant.is_taken => {
+                        missing.push(trouble.because(format!("{owner} has it: {statement}")));
                     }
-                    done => done?,
+                    _ => return Err(trouble),
                 }
             }
         }
-        Ok(())
+        Ok(missing)
     }
 
     /// Whether these are the rights that the server gives to the maker of a routine.
@@ -335,7 +372,7 @@ impl Mysql {
         };
         let asked = format!(
             "SELECT DEFINER FROM information_schema.routines \
-             WHERE CONCAT(ROUTINE_TYPE, ' `', ROUTINE_SCHEMA, '`.`', ROUTINE_NAME, '`') = {}",
+             WHERE CONCAT(ROUTINE_TYPE, ' `', REPLACE(ROUTINE_SCHEMA, '`', '``'), '`.`', REPLACE(ROUTINE_NAME, '`', '``'), '`') = {}",
             quoted(routine)
         );
         let definer = self.text(&asked).await?;
@@ -343,12 +380,8 @@ impl Mysql {
         Ok(definer.is_empty() || definer.starts_with(&format!("{account}@")))
     }
 
-    /// Copies default roles, limits, and whether the connection must be encrypted.
-    pub(super) async fn copy_settings(&mut self, owner: &str, twin: &str) -> Result<(), Trouble> {
-        let (of_owner, of_twin) = (self.settings(owner).await?, self.settings(twin).await?);
-        for (host, setting) in of_owner.iter().filter(|setting| !of_twin.contains(setting)) {
-            self.run(&format!("ALTER USER {} {setting}", named(twin, host))).await?;
-        }
+    /// Gives `twin` the default roles of `owner`.
+    pub(super) async fn copy_default_roles(&mut self, owner: &str, twin: &str) -> Result<(), Trouble> {
         let (of_owner, of_twin) = (self.roles(owner).await?, self.roles(twin).await?);
         for (host, roles) in of_owner.iter().filter(|roles| !of_twin.contains(roles)) {
             let account = named(twin, host);
@@ -361,39 +394,23 @@ impl Mysql {
         Ok(())
     }
 
-    /// By host, as `ALTER USER` takes them.
-    async fn settings(&mut self, account: &str) -> Result<Vec<(String, String)>, Trouble> {
-        let asked = format!(
-            "SELECT Host, CONCAT('REQUIRE ', IF(ssl_type = '', 'NONE', 'SSL'), ' WITH MAX_QUERIES_PER_HOUR ', max_questions, \
-             ' MAX_UPDATES_PER_HOUR ', max_updates, ' MAX_CONNECTIONS_PER_HOUR ', max_connections, \
-             ' MAX_USER_CONNECTIONS ', max_user_connections) FROM mysql.user WHERE User = {} AND Host <> ''",
-            quoted(account)
-        );
-        Ok(self
-            .rows(&asked)
-            .await?
-            .iter()
-            .map(|row| (cell(row, 0), cell(row, 1)))
-            .collect())
-    }
-
-    /// The default roles, by host.
+    /// Returns each host with its default roles, as a list of quoted names.
     pub(super) async fn roles(&mut self, account: &str) -> Result<Vec<(String, String)>, Trouble> {
         let account = quoted(account);
-        let asked = match self.is_mariadb {
-            true => format!(
-                "SELECT Host, CONCAT('`', default_role, '`') FROM mysql.user WHERE User = {account} AND default_role <> ''"
-            ),
+        let query = match self.is_mariadb {
+            true => format!("SELECT Host, default_role FROM mysql.user WHERE User = {account} AND default_role <> ''"),
             false => format!(
-                "SELECT HOST, GROUP_CONCAT('`', DEFAULT_ROLE_USER, '`@`', DEFAULT_ROLE_HOST, '`' ORDER BY 1) \
-                 FROM mysql.default_roles WHERE USER = {account} GROUP BY HOST"
+                "SELECT HOST, DEFAULT_ROLE_USER, DEFAULT_ROLE_HOST FROM mysql.default_roles WHERE USER = {account} ORDER BY 2, 3"
             ),
         };
-        Ok(self
-            .rows(&asked)
-            .await?
-            .iter()
-            .map(|row| (cell(row, 0), cell(row, 1)))
-            .collect())
+        let mut by_host = BTreeMap::<String, Vec<String>>::new();
+        for row in self.rows(&query).await? {
+            by_host.entry(cell(&row, 0)).or_default().push(match self.is_mariadb {
+                true => name(&cell(&row, 1)),
+                false => named(&cell(&row, 1), &cell(&row, 2)),
+            });
+        }
+        let joined = by_host.into_iter().map(|(host, roles)| (host, roles.join(", ")));
+        Ok(joined.collect())
     }
 }

@@ -6,7 +6,7 @@ const ALL: &str = "ALL PRIVILEGES";
 
 /// Rights on an object, or a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Grant {
+pub struct Grant {
     /// Such as `SELECT`, or a role.
     pub(super) rights: BTreeSet<String>,
     /// What they are for; `None` for a role.
@@ -18,30 +18,9 @@ pub(super) struct Grant {
 }
 
 impl Grant {
-    /// Reads a line of `SHOW GRANTS` for `account`. `None`: it gives no right.
-    pub(super) fn parse(line: &str, account: &str) -> Option<Self> {
-        let (what, rest) = match line.strip_prefix("REVOKE ") {
-            Some(taken) => taken.split_once(&format!(" FROM {account}"))?,
-            None => line.strip_prefix("GRANT ")?.split_once(&format!(" TO {account}"))?,
-        };
-        let passes_on = rest.contains("WITH GRANT OPTION") || rest.contains("WITH ADMIN OPTION");
-        let (rights, object) = match plain(what, " ON ") {
-            Some(at) => (what.get(..at)?, Some(what.get(at + 4..)?.to_owned())),
-            None => (what, None),
-        };
-        let grant = Self {
-            rights: split(rights),
-            object,
-            passes_on,
-            is_taken: line.starts_with("REVOKE "),
-        };
-        let nothing = grant.rights.iter().all(|right| right == "USAGE" || right == "PROXY");
-        (!nothing).then_some(grant)
-    }
-
-    pub(super) fn on(rights: &str, object: &str) -> Self {
+    pub(super) fn on(right: &str, object: &str) -> Self {
         Self {
-            rights: split(rights),
+            rights: [right.to_owned()].into(),
             object: Some(object.to_owned()),
             passes_on: false,
             is_taken: false,
@@ -49,7 +28,8 @@ impl Grant {
     }
 
     /// The statement after which `account` has it, perhaps so that it may pass it on.
-    pub(super) fn to(&self, account: &str, passes_on: bool) -> String {
+    #[must_use]
+    pub fn to(&self, account: &str, passes_on: bool) -> String {
         if self.is_taken {
             return format!("REVOKE {} FROM {account}", self.what());
         }
@@ -66,6 +46,21 @@ impl Grant {
             true => format!("GRANT {} TO {account}", self.what()),
             false => format!("REVOKE {} FROM {account}", self.what()),
         }
+    }
+
+    /// Splits it into one grant for each right.
+    pub(super) fn split(&self) -> Vec<Self> {
+        let single = |right: &String| Self {
+            rights: [right.clone()].into(),
+            ..self.clone()
+        };
+        self.rights.iter().map(single).collect()
+    }
+
+    /// Returns whether it gives one of these rights on this object.
+    pub(super) fn gives_any(&self, rights: &[&str], object: &str) -> bool {
+        let gives = |right: &&str| self.rights.contains(*right);
+        !self.is_taken && self.object.as_deref() == Some(object) && (gives(&ALL) || rights.iter().any(gives))
     }
 
     fn what(&self) -> String {
@@ -103,44 +98,17 @@ pub(super) fn difference(had: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Gr
     (taken, given)
 }
 
-/// Where `sign` stands outside of quotes.
-fn plain(text: &str, sign: &str) -> Option<usize> {
-    let is_plain = |at: &usize| {
-        text.get(..*at)
-            .is_some_and(|before| before.matches('`').count() % 2 == 0)
-    };
-    text.match_indices(sign).map(|(at, _)| at).find(is_plain)
-}
-
-/// At commas, except within parentheses, which hold columns.
-fn split(rights: &str) -> BTreeSet<String> {
-    let (mut depth, mut found, mut one) = (0, BTreeSet::new(), String::new());
-    for letter in rights.chars() {
-        match letter {
-            '(' => depth += 1,
-            ')' => depth -= 1,
-            ',' if depth == 0 => {
-                found.insert(std::mem::take(&mut one).trim().to_owned());
-                continue;
-            }
-            _ => {}
-        }
-        one.push(letter);
-    }
-    found.insert(one.trim().to_owned());
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const SHOP: &str = "`shop`@`%`";
+    use crate::parse_grant;
 
     #[test]
     fn a_twin_gets_what_the_owner_has_and_loses_what_it_has_no_more() {
-        let parse =
-            |lines: &[&str]| -> Vec<Grant> { lines.iter().filter_map(|line| Grant::parse(line, SHOP)).collect() };
+        let parse = |lines: &[&str]| -> Vec<Grant> {
+            let parsed = lines.iter().filter_map(|line| parse_grant(line).unwrap());
+            parsed.map(|(grant, _)| grant).collect()
+        };
         let owner = parse(&[
             "GRANT USAGE ON *.* TO `shop`@`%` IDENTIFIED BY PASSWORD '*B8'",
             "GRANT SELECT (`Host`, `User`), INSERT ON `shop`.`a ON b` TO `shop`@`%` WITH GRANT OPTION",
@@ -152,7 +120,7 @@ mod tests {
         assert_eq!(
             told,
             [
-                "GRANT INSERT, SELECT (`Host`, `User`) ON `shop`.`a ON b` TO `x`@`%` WITH GRANT OPTION",
+                "GRANT INSERT, SELECT (`Host`), SELECT (`User`) ON `shop`.`a ON b` TO `x`@`%` WITH GRANT OPTION",
                 "GRANT `r`@`%` TO `x`@`%`",
                 "GRANT BACKUP_ADMIN, CLONE_ADMIN ON *.* TO `x`@`%`",
             ]

@@ -1,20 +1,30 @@
 //! Leases on MySQL and MariaDB. MySQL keeps the marks as the account's attributes. MariaDB has none, so each mark there is a right
 //! on a database that does not exist, such as `symbolon-7f3a12bc-end-1798166604`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 
 use super::accounts::PLUGINS;
 use super::grants::Grant;
 use super::{Mysql, cell, name, named, quoted};
-use crate::lease::{Account, Id, Leases, Marks, New, is_admin, no_account};
+use crate::lease::{Account, Id, Leases, Marks, New, no_account};
 use crate::password::Password;
 use crate::server::Server;
 use crate::{Fault, Trouble};
 
 /// Letters of a holder in one mark: the name of a database has at most 64.
 const PIECE: usize = 42;
+
+/// Global privileges with which a lease can create an account, give itself any role, or run code as another account.
+const ADMIN_PRIVILEGES: [&str; 6] = [
+    "SUPER",
+    "CREATE USER",
+    "ROLE_ADMIN",
+    "SET USER",
+    "SET_USER_ID",
+    "SET_ANY_DEFINER",
+];
 
 /// How the marks of this managing account begin on MariaDB.
 fn prefix(manager: &str) -> String {
@@ -36,17 +46,35 @@ impl Leases for Mysql {
         }
     }
 
-    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble> {
+    async fn has_admin_rights(&mut self, account: &str) -> Result<bool, Trouble> {
+        let grants = self.grants_with_roles(account).await?;
+        Ok(grants.iter().any(|grant| grant.gives_any(&ADMIN_PRIVILEGES, "*.*")))
+    }
+
+    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, Trouble> {
         if !self.is_mariadb && self.text("SELECT 0 /*!80021 + 1 */").await? != "1" {
             let told = format!("{} cannot keep the end of a lease", self.address);
             return Err(Trouble::new(told, "leases need MySQL 8.0.21 or later"));
         }
-        if self.is_admin(like).await? {
-            return Err(is_admin(like));
+        let mut warnings = self.limit_warnings(like).await?;
+        let grants = self.grants_with_roles(like).await?;
+        if grants.iter().any(|grant| grant.passes_on) {
+            warnings.push(format!(
+                "{like} may pass its rights on, so its leases can give them to accounts that stay"
+            ));
         }
-        let passes_on = self.all_grants(like).await?.iter().any(|grant| grant.passes_on);
-        Ok(passes_on
-            .then(|| format!("{like} may pass its rights on, so its leases can give them to accounts that stay")))
+        let changes_accounts = |grant: &Grant| {
+            let objects = ["*.*", "`mysql`.*"];
+            objects
+                .iter()
+                .any(|object| grant.gives_any(&["INSERT", "UPDATE"], object))
+        };
+        if grants.iter().any(changes_accounts) {
+            warnings.push(format!(
+                "{like} may write to the database mysql, so its leases can add accounts that stay"
+            ));
+        }
+        Ok(warnings)
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble> {
@@ -111,7 +139,12 @@ impl Leases for Mysql {
                 .unwrap_or(self.usual_plugin());
             format!("{} {}", named(&user, host), self.identified(plugin, new.password))
         });
-        let create = format!("CREATE USER {} PASSWORD EXPIRE NEVER", Vec::from_iter(each).join(", "));
+        // The program knows its password already. No certificate has this issuer, so it cannot log in until `equip` has given the
+        // account its real restrictions.
+        let create = format!(
+            "CREATE USER {} REQUIRE ISSUER 'not ready' PASSWORD EXPIRE NEVER",
+            Vec::from_iter(each).join(", ")
+        );
         if !self.is_mariadb {
             let marks = Marks {
                 holder: Some(holder),
@@ -132,9 +165,16 @@ impl Leases for Mysql {
         .await
     }
 
-    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<(), Trouble> {
-        self.copy_grants(new.like, &account.name).await?;
-        self.copy_settings(new.like, &account.name).await
+    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<Trouble>, Trouble> {
+        self.copy_limits(new.like, &account.name, new.options.requires_tls)
+            .await?;
+        let mut missing = self.copy_grants(new.like, &account.name).await?;
+        match self.copy_default_roles(new.like, &account.name).await {
+            // The default role may be among the missing privileges.
+            Err(trouble) if !missing.is_empty() && !trouble.is_of_absence() => missing.push(trouble),
+            result => result?,
+        }
+        Ok(missing)
     }
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble> {
@@ -181,7 +221,8 @@ impl Leases for Mysql {
             Err(trouble) if trouble.fault == Fault::Rights && self.text("SELECT @@read_only + 0").await? == "0" => {
                 let (_, all) = self.with_hosts(account).await?;
                 let unlimited = "MAX_USER_CONNECTIONS 0 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0";
-                self.run(&format!("ALTER USER {all} WITH {unlimited}")).await?;
+                self.run(&format!("ALTER USER {all} REQUIRE NONE WITH {unlimited}"))
+                    .await?;
                 let ended = self.shut_out(&account.name, &Password::random()).await;
                 self.run(&format!("ALTER USER {all} ACCOUNT LOCK")).await.and(ended)
             }
@@ -200,6 +241,23 @@ impl Leases for Mysql {
 }
 
 impl Mysql {
+    /// Returns the grants of an account, including those of all roles that it can activate.
+    async fn grants_with_roles(&mut self, account: &str) -> Result<Vec<Grant>, Trouble> {
+        let hosts = self.hosts(account).await?;
+        let mut pending: Vec<String> = hosts.iter().map(|(host, _)| named(account, host)).collect();
+        let (mut visited, mut grants) = (BTreeSet::new(), Vec::new());
+        while let Some(grantee) = pending.pop() {
+            for (grant, _) in self.show_grants(&grantee).await? {
+                if grant.object.is_none() {
+                    let roles = grant.rights.iter().cloned();
+                    pending.extend(roles.filter(|role| visited.insert(role.clone())));
+                }
+                grants.push(grant);
+            }
+        }
+        Ok(grants)
+    }
+
     /// An account with its first host, which has the marks on MariaDB, and with all of them.
     async fn with_hosts(&mut self, account: &Account) -> Result<(String, String), Trouble> {
         let hosts = self.hosts(&account.name).await?;

@@ -5,6 +5,8 @@ mod accounts;
 mod grants;
 mod hashes;
 mod leases;
+mod limits;
+mod show_grants;
 
 use std::time::Duration;
 
@@ -14,7 +16,9 @@ use sqlx::{AssertSqlSafe, ConnectOptions, MySqlConnection, Row};
 use symbolon_crypto::enc::sha256;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use grants::Grant;
 use hashes::hash;
+pub use show_grants::{UnknownSyntax, parse as parse_grant};
 
 use crate::address::Address;
 use crate::password::Password;
@@ -179,8 +183,12 @@ impl Server for Mysql {
 
     async fn align(&mut self, owner: &str, twin: &str) -> Result<(), Trouble> {
         self.copy_hosts(owner, twin).await?;
-        self.copy_grants(owner, twin).await?;
-        self.copy_settings(owner, twin).await
+        self.copy_limits(owner, twin, false).await?;
+        // Programs would fail on a twin that lacks a privilege.
+        if let Some(missing) = self.copy_grants(owner, twin).await?.pop() {
+            return Err(missing);
+        }
+        self.copy_default_roles(owner, twin).await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, Trouble> {

@@ -8,7 +8,6 @@ use tokio_postgres::error::SqlState;
 
 use super::{OLDEST, Postgres};
 use crate::Trouble;
-use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{Setup, taken};
 
@@ -35,30 +34,12 @@ impl Setup for Postgres {
     }
 
     async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, Trouble> {
-        let found = "SELECT count(*) FROM pg_roles WHERE rolname = $1";
-        let exists: i64 = self.within(self.client.query_one(found, &[&name])).await?.get(0);
-        let verb = if exists == 0 { "CREATE" } else { "ALTER" };
-        let manager = escape_identifier(name);
-        self.with_password((name, password), name, |kept| {
-            format!("{verb} ROLE {manager} LOGIN CREATEROLE PASSWORD {kept}")
-        })
-        .await?;
-        let all = "SELECT rolname, pg_has_role($1, oid, 'MEMBER WITH ADMIN OPTION') FROM pg_roles \
-                   WHERE rolcanlogin AND NOT (rolsuper OR rolcreaterole OR rolreplication OR rolbypassrls) \
-                   AND rolname <> $1 ORDER BY 1";
-        let mut accounts = Vec::new();
-        for row in self.within(self.client.query(all, &[&name])).await? {
-            let account: String = row.get(0);
-            if is_lease(&account) {
-                continue;
-            }
-            let grant = format!("GRANT {} TO {manager} WITH ADMIN OPTION", escape_identifier(&account));
-            // Otherwise somebody else manages this one.
-            if row.get(1) || self.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
-                accounts.push(account);
-            }
-        }
-        Ok(accounts)
+        self.set_up_login(name, "CREATEROLE", password, name).await?;
+        self.offer_logins(name, password).await
+    }
+
+    async fn leave_unused(&mut self, manager: &str, lent: &[String]) -> Result<Vec<String>, Trouble> {
+        self.leave_unused_logins(manager, lent).await
     }
 
     async fn may_create(&mut self) -> Result<(), Trouble> {
@@ -96,9 +77,14 @@ impl Setup for Postgres {
                 format!("{account} is a superuser, whose password only superusers can change"),
                 "give the program an ordinary account",
             )),
+            (false, false) if self.join(account).await? => Ok(()),
             (false, false) => Err(Trouble::new(
-                format!("{} may not change {account}, which was made since", self.user),
-                "run the same symbolon database add again",
+                format!("{} may not change {account}", self.user),
+                format!(
+                    "run the same symbolon database add again; or, as an admin: GRANT {} TO {} WITH ADMIN OPTION",
+                    escape_identifier(account),
+                    self.user
+                ),
             )),
         }
     }
@@ -140,6 +126,22 @@ impl Setup for Postgres {
 }
 
 impl Postgres {
+    /// Creates a login with these attributes, or sets them and its password. The password is stored as that of `like` is.
+    pub(super) async fn set_up_login(
+        &mut self,
+        name: &str,
+        attributes: &str,
+        password: &Password,
+        like: &str,
+    ) -> Result<(), Trouble> {
+        let exists = self.comment(name).await?.is_some();
+        let (verb, role) = (if exists { "ALTER" } else { "CREATE" }, escape_identifier(name));
+        self.with_password((name, password), like, |hash| {
+            format!("{verb} ROLE {role} LOGIN {attributes} PASSWORD {hash}")
+        })
+        .await
+    }
+
     /// How a twin is told from accounts of others.
     fn mark(&self, owner: &str) -> String {
         format!("takes turns with {owner}; {} changes its password", self.user)
@@ -183,10 +185,13 @@ impl Postgres {
 
     /// The settings with which another account acts as `owner` does, such as its search path. In it, `"$user"` becomes the name of
     /// the role that `owner` acts as: sessions of the other account may have another.
-    async fn wanted(&self, owner: &str) -> Result<Settings, Trouble> {
+    async fn wanted(&self, owner: &str, switches_role: bool) -> Result<Settings, Trouble> {
         let mut wanted = self.settings(owner).await?;
         let (role, here) = ((None, "role".to_owned()), Some(self.address.name.clone()));
-        let acts_as = wanted.entry(role).or_insert_with(|| owner.to_owned()).clone();
+        let acts_as = wanted.get(&role).map_or(owner, String::as_str).to_owned();
+        if switches_role {
+            wanted.insert(role, acts_as.clone());
+        }
         let is_here = |of: &Option<String>| of.is_none() || *of == here;
         if !wanted.keys().any(|(of, name)| name == "search_path" && is_here(of)) {
             wanted.insert((here, "search_path".to_owned()), self.search_path.clone());
@@ -200,14 +205,19 @@ impl Postgres {
     }
 
     /// The statements that give a new account the settings of `owner`.
-    pub(super) async fn settings_like(&self, owner: &str, account: &str) -> Result<String, Trouble> {
-        let wanted = self.wanted(owner).await?;
+    pub(super) async fn settings_like(
+        &self,
+        owner: &str,
+        account: &str,
+        switches_role: bool,
+    ) -> Result<String, Trouble> {
+        let wanted = self.wanted(owner, switches_role).await?;
         Ok(Vec::from_iter(wanted.iter().map(|(setting, value)| set(account, setting, value))).join("; "))
     }
 
     /// Gives `twin` the settings of `owner`.
     pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), Trouble> {
-        let (wanted, of_twin) = (self.wanted(owner).await?, self.settings(twin).await?);
+        let (wanted, of_twin) = (self.wanted(owner, true).await?, self.settings(twin).await?);
         for setting in of_twin.keys().filter(|setting| !wanted.contains_key(setting)) {
             let (alter, name) = alter(twin, setting);
             self.run(&format!("{alter}RESET {name}")).await?;

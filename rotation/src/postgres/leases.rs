@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::Postgres;
 use crate::Trouble;
 use crate::address::Address;
-use crate::lease::{Account, Id, Leases, Marks, New, is_admin, no_account};
+use crate::lease::{Account, Id, Leases, Marks, New, no_account};
 
 #[async_trait]
 impl Leases for Postgres {
@@ -23,10 +23,20 @@ impl Leases for Postgres {
         .await
     }
 
-    async fn may_lend(&mut self, like: &str) -> Result<Option<String>, Trouble> {
+    async fn has_admin_rights(&mut self, account: &str) -> Result<bool, Trouble> {
+        // Whoever can run programs or write files as the server can become a superuser.
+        let query = format!(
+            "SELECT FROM pg_roles a WHERE (a.rolsuper OR a.rolcreaterole \
+             OR a.rolname IN ('pg_execute_server_program', 'pg_write_server_files')) \
+             AND pg_has_role(to_regrole({}), a.oid, 'MEMBER') LIMIT 1",
+            escape_literal(&escape_identifier(account))
+        );
+        Ok(!self.rows(&query).await?.is_empty())
+    }
+
+    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, Trouble> {
         let asked = format!(
-            "SELECT EXISTS (SELECT FROM pg_roles a WHERE (a.rolsuper OR a.rolcreaterole) AND pg_has_role(r.oid, a.oid, 'MEMBER')), \
-             pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles r WHERE rolname = {}",
+            "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles WHERE rolname = {}",
             escape_literal(like)
         );
         let row = self
@@ -35,22 +45,20 @@ impl Leases for Postgres {
             .pop()
             .ok_or_else(|| no_account(&self.address, like))?;
         let quoted = escape_identifier(like);
-        if row.get(0) {
-            return Err(is_admin(like));
-        }
-        if !row.get::<_, bool>(1) {
+        if !row.get::<_, bool>(0) && !self.join(like).await? {
             let told = format!("{} may not pass on the rights of {like}", self.user);
             return Err(Trouble::new(
                 told,
                 format!("as an admin: GRANT {quoted} TO {} WITH ADMIN OPTION", self.user),
             ));
         }
-        Ok(row.get::<_, bool>(2).then(|| {
+        let warning = row.get::<_, bool>(1).then(|| {
             format!(
                 "{like} can log in, and PostgreSQL lets its leases change its password. Once no program needs that login: \
                  ALTER ROLE {quoted} NOLOGIN"
             )
-        }))
+        });
+        Ok(warning.into_iter().collect())
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble> {
@@ -98,21 +106,23 @@ impl Leases for Postgres {
         );
         let limit = self.rows(&asked).await?.pop();
         let limit: i32 = limit.ok_or_else(|| no_account(&self.address, new.like))?.get(0);
-        let settings = self.settings_like(new.like, &name).await?;
+        let switches_role = self.switches_role(new.like, new.options.set_role).await?;
+        let settings = self.settings_like(new.like, &name, switches_role).await?;
+        let default_privileges = self.default_privileges_like(new.like, &name).await?;
         let (account, like, end) = (escape_identifier(&name), escape_identifier(new.like), moment(end_s));
         let marks = escape_literal(&marks.json());
         // Sent together, they are one transaction. It grants nothing on tables, whose lists of rights have a limit.
         let statements = |kept: &str| {
             format!(
                 "CREATE ROLE {account} LOGIN PASSWORD {kept} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {like}; \
-                 COMMENT ON ROLE {account} IS {marks}; {settings}"
+                 COMMENT ON ROLE {account} IS {marks}; {default_privileges}; {settings}"
             )
         };
         self.with_password((&name, new.password), new.like, statements).await
     }
 
-    async fn equip(&mut self, _: &Account, _: &New<'_>) -> Result<(), Trouble> {
-        Ok(())
+    async fn equip(&mut self, _: &Account, _: &New<'_>) -> Result<Vec<Trouble>, Trouble> {
+        Ok(Vec::new())
     }
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble> {
@@ -210,7 +220,7 @@ impl Postgres {
                 name: row.get(0),
                 ..self.address.clone()
             };
-            let mut other = Self::log_in(&address, &self.user, &self.password).await?;
+            let mut other = Self::for_work(&address, &self.user, &self.password).await?;
             other.prepare().await?;
             other.run(&statements).await?;
         }

@@ -1,8 +1,10 @@
 //! PostgreSQL 14 and later. One account, which is no superuser, changes the others.
 
 mod accounts;
+mod defaults;
 mod kept;
 mod leases;
+mod membership;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -126,8 +128,12 @@ impl Postgres {
 
     /// As [`Self::run`]; false if the server refuses for this reason.
     async fn unless(&self, reason: &SqlState, statements: &str) -> Result<bool, Trouble> {
+        self.unless_any(std::slice::from_ref(reason), statements).await
+    }
+
+    async fn unless_any(&self, reasons: &[SqlState], statements: &str) -> Result<bool, Trouble> {
         match timeout(WITHIN, self.client.batch_execute(statements)).await {
-            Ok(Err(error)) if error.code() == Some(reason) => Ok(false),
+            Ok(Err(error)) if error.code().is_some_and(|code| reasons.contains(code)) => Ok(false),
             Ok(done) => done
                 .map(|()| true)
                 .map_err(|error| failed(&self.address, &self.user, &error)),
@@ -185,7 +191,7 @@ impl Server for Postgres {
                 ..self.address.clone()
             };
             // We may not get in there; the owner's rights are then as they were before.
-            if let Ok(other) = Self::log_in(&address, &self.user, &self.password).await {
+            if let Ok(other) = Self::for_work(&address, &self.user, &self.password).await {
                 other.run("SET lock_timeout = '2s'").await?;
                 other.unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await?;
             }

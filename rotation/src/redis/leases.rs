@@ -34,8 +34,13 @@ impl Leases for Redis {
         Ok(())
     }
 
-    async fn may_lend(&mut self, _: &str) -> Result<Option<String>, Trouble> {
-        Ok(None)
+    /// A lease gets a copy of the account's rules, without the commands of admins.
+    async fn has_admin_rights(&mut self, _: &str) -> Result<bool, Trouble> {
+        Ok(false)
+    }
+
+    async fn may_lend(&mut self, _: &str) -> Result<Vec<String>, Trouble> {
+        Ok(Vec::new())
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), Trouble> {
@@ -91,12 +96,13 @@ impl Leases for Redis {
             .await
     }
 
-    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<(), Trouble> {
+    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<Trouble>, Trouble> {
         let end_s = account.marks.end.unwrap_or_default();
         let mut rules = vec![mark('!', END, end_s), "reset".to_owned(), "on".to_owned()];
         rules.extend([mark('#', END, end_s), hashed(new.password), self.holder(new)]);
         rules.extend(self.rights_of(new.like).await?);
-        self.change(account, &rules).await
+        self.change(account, &rules).await?;
+        Ok(Vec::new())
     }
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), Trouble> {

@@ -15,7 +15,17 @@ use super::{Live, Running, Session, free_port, started};
 pub(crate) struct Mysql {
     _running: Running,
     address: Address,
-    _folder: TempDir,
+    folder: TempDir,
+}
+
+/// A test that fails shows the server's log.
+impl Drop for Mysql {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = std::fs::read(self.folder.path().join("log")).unwrap_or_default();
+            eprintln!("--- the server's log ---\n{}", String::from_utf8_lossy(&log));
+        }
+    }
 }
 
 const SETUP: &str = "\
@@ -55,19 +65,17 @@ impl Mysql {
                 (made, mariadb.join("sbin/mariadbd"), "FOR")
             }
         };
+        // A starting MariaDB deletes all temporary tables in its tmpdir, also those of other servers. A server that loses one
+        // during a query crashes in `ha_maria::drop_table`.
+        let tmpdir = format!("--tmpdir={}", folder.path().display());
+        let common = [data.as_str(), tmpdir.as_str(), "--user=root"];
         let quiet = |command: &mut Command| {
             command
-                .args([data.as_str(), "--user=root"])
+                .args(common)
                 .stdout(Stdio::null())
-                .stderr(Stdio::null());
+                .stderr(std::fs::File::create(folder.path().join("log")).unwrap());
         };
-        made.args([data.as_str(), "--user=root"]);
-        let mut output = made.output().unwrap();
-        if !output.status.success() {
-            // Among many servers at a time, it can lack what it has a moment later.
-            std::fs::remove_dir_all(folder.path().join("data")).unwrap();
-            output = made.output().unwrap();
-        }
+        let output = made.args(common).output().unwrap();
         let told = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{made:?}: {told}");
         let setup = folder.path().join("setup.sql");
@@ -94,7 +102,7 @@ impl Mysql {
         let server = Self {
             _running: running,
             address,
-            _folder: folder,
+            folder,
         };
         server.run(&format!("{ROLE} {whose} shop@'%'")).await;
         server

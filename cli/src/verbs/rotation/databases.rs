@@ -10,17 +10,18 @@ use symbolon_rotation::address::Address;
 use symbolon_rotation::password::Password;
 use symbolon_rotation::records::{self, DATABASES, Database};
 use symbolon_rotation::server::log_in;
+use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use super::{all, retell};
 use crate::failure::{Error, usage};
-use crate::output::{Record, say, say_next};
+use crate::output::{Record, printable, say, say_next};
 use crate::progress::while_waiting;
 use crate::session::{connect, connect_for_long, secret_path};
 use crate::settings::Settings;
 use crate::values::{self, Hidden, Source};
 use crate::verbs::gateway::rights::{self, Signed};
-use crate::verbs::lease::wind_up;
+use crate::verbs::lease::{lent_accounts, wind_up};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Databases {
@@ -147,9 +148,29 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let new = record.next.get_or_insert_with(Password::random);
     let new = Password::new(new.expose());
     write(&cluster, &path, &record, after).await?;
+    let lent = match lent_accounts(&cluster, &add.name).await {
+        // Without the roles, it is unknown which memberships are needed, so all stay.
+        Err(error) if error.code == Code::Denied => None,
+        lent => Some(lent?),
+    };
     let making = async {
         let accounts = server.make_manager(&record.user, &new).await?;
-        log_in(&address, &record.user, &new).await?;
+        if let Some(lent) = &lent {
+            let left = server.leave_unused(&record.user, lent).await?;
+            if !left.is_empty() {
+                let (manager, left) = (&record.user, printable(&left.join(", ")));
+                say(&format!(
+                    "{manager} is no longer a member of accounts that it does not need: {left}"
+                ));
+            }
+        }
+        let mut manager = log_in(&address, &record.user, &new).await?;
+        // An account that was dropped and made again needs a new membership.
+        for account in lent.iter().flatten() {
+            if let Err(trouble) = manager.may_lend(account).await {
+                say(&format!("warning: {}", printable(&told(trouble).in_one_line())));
+            }
+        }
         Ok(accounts)
     };
     let accounts = while_waiting("making an account", making).await.map_err(told)?;

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -13,10 +14,12 @@ use symbolon_gateway::roles::RoleName;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::bindings::Binding;
+use super::files::Files;
 use crate::child::tell;
 use crate::failure::{Error, usage};
 use crate::output::{printable, say};
 use crate::progress::while_waiting;
+use crate::verbs::lease::{certificates_for, unverified_warning};
 
 /// With this name the parts of a login get the variables that `psql` reads.
 const LIBPQ: &str = "PG";
@@ -50,12 +53,54 @@ fn stem(name: &str) -> String {
     }
 }
 
-/// The leases of a command, by the names of their variables.
-pub(super) struct Leases(Vec<(String, Lease)>);
+/// A lease of a command.
+struct NamedLease {
+    /// The name of its variable.
+    name: String,
+    lease: Lease,
+    /// The file with the certificates that the command should trust for this database.
+    ca_file: Option<PathBuf>,
+}
+
+impl NamedLease {
+    /// `DB` holds the URL; `DB_USER` and others hold its parts. For `DATABASE_URL` these are `DATABASE_USER` and so on.
+    fn variables(&self) -> Vec<(String, OsString)> {
+        let (name, lease, role) = (&self.name, &self.lease, self.lease.record());
+        let mut parts: Vec<(&str, OsString)> = vec![
+            ("USER", lease.user().into()),
+            ("PASSWORD", lease.password().expose().into()),
+            ("HOST", role.address.host.clone().into()),
+            ("PORT", role.address.port.to_string().into()),
+            (
+                if name == LIBPQ { "DATABASE" } else { "NAME" },
+                role.address.name.clone().into(),
+            ),
+        ];
+        let stem = stem(name);
+        // A role of an earlier build only requires TLS, and must not weaken what the user has set.
+        let user_verifies = std::env::var(format!("{stem}SSLMODE")).is_ok_and(|mode| mode.starts_with("verify"));
+        if role.verification.is_some() || !user_verifies {
+            parts.extend(role.ssl_mode().map(|mode| ("SSLMODE", mode.into())));
+        }
+        parts.extend(self.ca_file.iter().map(|file| ("SSLROOTCERT", file.into())));
+
+        let url = OsStr::from_bytes(lease.url(self.ca_file.as_deref()).expose()).to_owned();
+        let parts = parts.into_iter().map(|(part, value)| (format!("{stem}{part}"), value));
+        parts.chain([(name.clone(), url)]).collect()
+    }
+}
+
+/// The leases of a command.
+pub(super) struct Leases(Vec<NamedLease>);
 
 impl Leases {
     /// Gets all, or none.
-    pub(super) async fn begin(client: &Client, asked: &[Asked], purpose: &str) -> Result<Self, Error> {
+    pub(super) async fn begin(
+        client: &Client,
+        asked: &[Asked],
+        purpose: &str,
+        files: &mut Files,
+    ) -> Result<Self, Error> {
         if let Some(twice) = asked.iter().find(|one| {
             asked
                 .iter()
@@ -67,43 +112,41 @@ impl Leases {
                 .next("give each a name of its own"));
         }
         let mut leases = Self(Vec::new());
-        for Asked { name, role } in asked {
-            match while_waiting("asking for an account", Lease::begin(client, role, purpose)).await {
-                Ok(lease) => leases.0.push((name.clone(), lease)),
-                Err(error) => {
-                    leases.end().await;
-                    return Err(error);
-                }
+        for request in asked {
+            if let Err(error) = leases.add(client, request, purpose, files).await {
+                leases.end().await;
+                return Err(error);
             }
         }
         Ok(leases)
     }
 
-    pub(super) fn passwords(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(|(_, lease)| lease.password().expose().as_bytes())
+    async fn add(&mut self, client: &Client, request: &Asked, purpose: &str, files: &mut Files) -> Result<(), Error> {
+        let lease = while_waiting("asking for an account", Lease::begin(client, &request.role, purpose)).await?;
+        let unverified = unverified_warning(&request.role, lease.record());
+        for warning in lease.warnings().iter().chain(&unverified) {
+            say(&format!("warning: {}", printable(warning)));
+        }
+        let ca_file = lease.record().verification.as_ref().map(|verification| {
+            let pem = certificates_for(verification)?;
+            files.write(&format!("{}-ca.pem", request.name), pem.as_bytes())
+        });
+        let ca_file = ca_file.transpose();
+        // It is kept even after an error, so that the caller revokes it.
+        self.0.push(NamedLease {
+            name: request.name.clone(),
+            lease,
+            ca_file: ca_file.clone().unwrap_or_default(),
+        });
+        ca_file.map(drop)
     }
 
-    /// `DB` holds the URL; `DB_USER` and others hold its parts. For `DATABASE_URL` these are `DATABASE_USER` and so on.
+    pub(super) fn passwords(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|named| named.lease.password().expose().as_bytes())
+    }
+
     pub(super) fn variables(&self) -> Vec<(String, OsString)> {
-        let mut all = Vec::new();
-        for (name, lease) in &self.0 {
-            let (address, port) = (lease.address(), lease.address().port.to_string());
-            let mut parts = vec![
-                ("USER", lease.user()),
-                ("PASSWORD", lease.password().expose()),
-                ("HOST", &address.host),
-                ("PORT", &port),
-            ];
-            let stem = stem(name);
-            parts.push((if name == LIBPQ { "DATABASE" } else { "NAME" }, &address.name));
-            all.extend(
-                parts
-                    .into_iter()
-                    .map(|(part, value)| (format!("{stem}{part}"), value.into())),
-            );
-            all.push((name.clone(), OsStr::from_bytes(lease.url().expose()).to_owned()));
-        }
-        all
+        self.0.iter().flat_map(NamedLease::variables).collect()
     }
 
     /// Renews each for as long as its right holds, and then sends the path of its role to `lost`.
@@ -114,7 +157,7 @@ impl Leases {
         lost: Option<UnboundedSender<String>>,
     ) -> Infallible {
         let Some(rights) = rights else { return pending().await };
-        let keep = async |(name, lease): &mut (String, Lease)| {
+        let keep = async |NamedLease { name, lease, .. }: &mut NamedLease| {
             let why = lease.keep(rights.clone(), every, |line| tell(&printable(line))).await;
             tell(&printable(&format!(
                 "symbolon ends the account in {name}: {}",
@@ -134,7 +177,7 @@ impl Leases {
 
     /// A failure here leaves the command's exit code as it is.
     pub(super) async fn end(self) {
-        let end = async |(name, mut lease): (String, Lease)| {
+        let end = async |NamedLease { name, mut lease, .. }: NamedLease| {
             if let Err(error) = lease.end().await {
                 say(&printable(&format!(
                     "warning: the account in {name} stays until its term is over: {}",

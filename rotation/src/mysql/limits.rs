@@ -1,0 +1,110 @@
+//! The restrictions of an account: which TLS and certificates it requires, its resource limits, and its lockout.
+
+use sqlx::mysql::MySqlRow;
+
+use super::{Mysql, cell, named, quoted};
+use crate::Trouble;
+
+/// The resource limits, in the order of the query's columns.
+const RESOURCES: [&str; 4] = [
+    "MAX_QUERIES_PER_HOUR",
+    "MAX_UPDATES_PER_HOUR",
+    "MAX_CONNECTIONS_PER_HOUR",
+    "MAX_USER_CONNECTIONS",
+];
+
+impl Mysql {
+    /// Gives `copy` the restrictions of `original` on each host. With `requires_tls`, it accepts only encrypted connections
+    /// even if the original does not.
+    pub(super) async fn copy_limits(&mut self, original: &str, copy: &str, requires_tls: bool) -> Result<(), Trouble> {
+        let wanted = self.limits(original, requires_tls).await?;
+        let present = self.limits(copy, false).await?;
+        for (host, clauses) in wanted.iter().filter(|limits| !present.contains(limits)) {
+            self.run(&format!("ALTER USER {} {clauses}", named(copy, host))).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns warnings about what the leases of this account need, or cannot have.
+    pub(super) async fn limit_warnings(&mut self, account: &str) -> Result<Vec<String>, Trouble> {
+        let users_where = |condition: &str| {
+            format!(
+                "SELECT User FROM mysql.user WHERE User = {} AND {condition}",
+                quoted(account)
+            )
+        };
+        let mut warnings = Vec::new();
+        let needs_certificate = users_where("(ssl_type = 'X509' OR x509_issuer <> '' OR x509_subject <> '')");
+        if !self.texts(&needs_certificate).await?.is_empty() {
+            warnings.push(format!(
+                "{account} requires a client certificate, and so do its leases: programs must bring their own"
+            ));
+        }
+        let has_factors = users_where("User_attributes->'$.multi_factor_authentication' IS NOT NULL");
+        if !self.is_mariadb && !self.texts(&has_factors).await?.is_empty() {
+            warnings.push(format!(
+                "{account} uses multi-factor authentication, but its leases need only their password"
+            ));
+        }
+        Ok(warnings)
+    }
+
+    /// Returns each host of an account with its restrictions, as `ALTER USER` takes them.
+    async fn limits(&mut self, account: &str, requires_tls: bool) -> Result<Vec<(String, String)>, Trouble> {
+        let of_product = match self.is_mariadb {
+            true => ", max_statement_time",
+            false => {
+                "/*!80019 , User_attributes->>'$.Password_locking.failed_login_attempts', \
+                 User_attributes->>'$.Password_locking.password_lock_time_days' */"
+            }
+        };
+        let query = format!(
+            "SELECT Host, ssl_type, x509_subject, x509_issuer, ssl_cipher, max_questions, max_updates, max_connections, \
+             max_user_connections {of_product} FROM mysql.user WHERE User = {} AND Host <> ''",
+            quoted(account)
+        );
+        let mut limits = Vec::new();
+        for row in self.rows(&query).await? {
+            let clauses = self.clauses(&row, requires_tls).ok_or_else(|| {
+                let message = format!("{account} has a restriction on {} that cannot be copied", self.address);
+                Trouble::new(message, "see SHOW CREATE USER, and report it")
+            })?;
+            limits.push((cell(&row, 0), clauses));
+        }
+        Ok(limits)
+    }
+
+    /// Returns `None` if a column has an unknown value.
+    fn clauses(&self, row: &MySqlRow, requires_tls: bool) -> Option<String> {
+        let requirement = match cell(row, 1).as_str() {
+            "" if !requires_tls => "NONE".to_owned(),
+            "" | "ANY" => "SSL".to_owned(),
+            "X509" => "X509".to_owned(),
+            "SPECIFIED" => {
+                let parts = (2..)
+                    .zip(["SUBJECT", "ISSUER", "CIPHER"])
+                    .filter_map(|(column, keyword)| {
+                        let value = cell(row, column);
+                        (!value.is_empty()).then(|| format!("{keyword} {}", quoted(&value)))
+                    });
+                parts.collect::<Vec<_>>().join(" AND ")
+            }
+            _ => return None,
+        };
+        let mut clauses = format!("REQUIRE {requirement} WITH");
+        for (column, keyword) in (5..).zip(RESOURCES) {
+            clauses += &format!(" {keyword} {}", cell(row, column).parse::<i64>().ok()?);
+        }
+        if self.is_mariadb {
+            clauses += &format!(" MAX_STATEMENT_TIME {}", cell(row, 9).parse::<f64>().ok()?);
+        } else if let (Ok(attempts), Ok(days)) = (cell(row, 9).parse::<u32>(), cell(row, 10).parse::<i32>()) {
+            let days = if days < 0 {
+                "UNBOUNDED".to_owned()
+            } else {
+                days.to_string()
+            };
+            clauses += &format!(" FAILED_LOGIN_ATTEMPTS {attempts} PASSWORD_LOCK_TIME {days}");
+        }
+        Some(clauses)
+    }
+}

@@ -1,0 +1,134 @@
+//! The roles that the managing account belongs to.
+//!
+//! `pg_hba.conf` and RDS choose the authentication method by group, also through other roles. A member of every login would
+//! therefore be locked out as soon as any of them joins a group such as `rds_iam`. So the managing account joins only the
+//! accounts that it rotates or lends, when they are added.
+//!
+//! Up to PostgreSQL 15, `CREATEROLE` lets it join by itself. From 16 on, only a member with the admin option can let it in, and
+//! the admin's password is not stored. A second account, the *grantor*, holds that option for all ordinary logins. It is used
+//! only to join, so if it is locked out, rotations and leases continue.
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::error::SqlState;
+
+use super::Postgres;
+use crate::Trouble;
+use crate::lease::is_lease;
+use crate::password::Password;
+
+/// The first version in which `CREATEROLE` alone cannot grant a role.
+const ADMIN_OPTION_NEEDED: i32 = 160_000;
+const GRANTOR_PREFIX: &str = "grantor_of_";
+/// The condition for a row of `pg_roles` that the managing account may join automatically.
+const ORDINARY_LOGIN: &str = "rolcanlogin AND NOT (rolsuper OR rolcreaterole OR rolreplication OR rolbypassrls)";
+
+impl Postgres {
+    async fn needs_grantor(&self) -> Result<bool, Trouble> {
+        let rows = self.rows("SELECT current_setting('server_version_num')::int").await?;
+        Ok(rows.iter().any(|row| row.get::<_, i32>(0) >= ADMIN_OPTION_NEEDED))
+    }
+
+    /// As an admin: makes sure that `manager` can join ordinary logins later, and returns those that it can join.
+    pub(super) async fn offer_logins(&mut self, manager: &str, password: &Password) -> Result<Vec<String>, Trouble> {
+        let grantor = format!("{GRANTOR_PREFIX}{manager}");
+        let needs_grantor = self.needs_grantor().await?;
+        if needs_grantor {
+            self.set_up_login(&grantor, "", password, manager).await?;
+        }
+        let query = format!(
+            "SELECT rolname, pg_has_role({}, oid, 'MEMBER WITH ADMIN OPTION') FROM pg_roles WHERE {ORDINARY_LOGIN} ORDER BY 1",
+            escape_literal(manager)
+        );
+        let mut accounts = Vec::new();
+        for row in self.rows(&query).await? {
+            let (account, is_joined): (String, bool) = (row.get(0), row.get(1));
+            if is_lease(&account) || account.starts_with(GRANTOR_PREFIX) {
+                continue;
+            }
+            let grant = format!(
+                "GRANT {} TO {} WITH ADMIN TRUE, INHERIT FALSE, SET FALSE",
+                escape_identifier(&account),
+                escape_identifier(&grantor)
+            );
+            // If this admin may not grant it, somebody else manages this account.
+            if !needs_grantor || self.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? || is_joined {
+                accounts.push(account);
+            }
+        }
+        Ok(accounts)
+    }
+
+    /// As the managing account: joins an ordinary login with the admin option. Returns false if only an admin can grant that.
+    pub(super) async fn join(&self, account: &str) -> Result<bool, Trouble> {
+        let query = format!(
+            "SELECT FROM pg_roles WHERE rolname = {} AND {ORDINARY_LOGIN}",
+            escape_literal(account)
+        );
+        if self.rows(&query).await?.is_empty() {
+            return Ok(false);
+        }
+        let grantor = match self.needs_grantor().await? {
+            true => {
+                match Self::for_work(&self.address, &format!("{GRANTOR_PREFIX}{}", self.user), &self.password).await {
+                    Ok(session) => Some(session),
+                    Err(trouble) if trouble.is_of_absence() => return Err(trouble),
+                    // An earlier build has made none, or the server does not let it in.
+                    Err(_) => return Ok(false),
+                }
+            }
+            false => None,
+        };
+        let session = grantor.as_ref().unwrap_or(self);
+        let (role, manager) = (escape_identifier(account), escape_identifier(&self.user));
+        let grant = format!("GRANT {role} TO {manager} WITH ADMIN OPTION");
+        if !session.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
+            return Ok(false);
+        }
+
+        let Err(trouble) = Self::log_in(&self.address, &self.user, &self.password).await else {
+            return Ok(true);
+        };
+        session.run(&format!("REVOKE {role} FROM {manager}")).await?;
+        Err(trouble.because(format!(
+            "this happens once {} is a member of {account}, so it has left again",
+            self.user
+        )))
+    }
+
+    /// As an admin: takes `manager` out of the logins that it neither rotates nor lends, and returns their names.
+    pub(super) async fn leave_unused_logins(&self, manager: &str, lent: &[String]) -> Result<Vec<String>, Trouble> {
+        let query = format!(
+            "SELECT r.rolname, pg_get_userbyid(m.grantor) FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.roleid \
+             WHERE m.member = to_regrole({}) AND {ORDINARY_LOGIN} AND NOT EXISTS (\
+               SELECT FROM pg_roles twin WHERE twin.rolname IN (r.rolname, r.rolname || '_2') \
+               AND shobj_description(twin.oid, 'pg_authid') LIKE 'takes turns with %') \
+             ORDER BY 1",
+            escape_literal(&escape_identifier(manager))
+        );
+        let tracks_grantors = self.needs_grantor().await?;
+        let mut left = Vec::new();
+        for row in self.rows(&query).await? {
+            let account: String = row.get(0);
+            if is_lease(&account) || lent.contains(&account) {
+                continue;
+            }
+            let mut revoke = format!(
+                "REVOKE {} FROM {}",
+                escape_identifier(&account),
+                escape_identifier(manager)
+            );
+            if tracks_grantors {
+                revoke += &format!(" GRANTED BY {}", escape_identifier(row.get(1)));
+            }
+            // Another admin has granted it, or the last leases of a removed role still depend on it.
+            let stays = [
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            ];
+            if self.unless_any(&stays, &revoke).await? {
+                left.push(account);
+            }
+        }
+        Ok(left)
+    }
+}
