@@ -205,6 +205,8 @@ pub(crate) fn expanded(path: &Path) -> PathBuf {
 pub(crate) struct Settings {
     pub(crate) context: Option<String>,
     pub(crate) endpoint: Option<String>,
+    /// Whether a project's file has selected another cluster than the user would get without it.
+    pub(crate) project_selects_cluster: bool,
     pub(crate) identity: Option<PathBuf>,
     pub(crate) output: Output,
     pub(crate) timeout: Duration,
@@ -246,10 +248,11 @@ impl Settings {
 
         let told = global.context.is_some();
         let of_variables = || Ok(variables.text("SYMBOLON_CONTEXT")?.map(str::to_owned));
-        let context = either(global.context, of_variables)?
-            .or(project.context)
-            .or_else(|| user.context.clone())
-            .or_else(|| system.context.clone());
+        let explicit_context = either(global.context, of_variables)?;
+        let default_context = user.context.clone().or_else(|| system.context.clone());
+        let project_selects_context =
+            explicit_context.is_none() && project.context.is_some() && project.context != default_context;
+        let context = explicit_context.or(project.context).or(default_context);
         let entry = match &context {
             Some(name) => Some(find_context(name, &user, &user_file, &system, &places.system_file)?),
             None => None,
@@ -281,6 +284,7 @@ impl Settings {
         let apis = with_own(&apis, user.apis, &user_file)?;
         Ok(Self {
             context,
+            project_selects_cluster: project_selects_context && endpoint.is_none(),
             endpoint: endpoint.or_else(|| entry.map(|entry| entry.endpoint)),
             identity,
             output: Output {
@@ -308,6 +312,8 @@ fn with_own(apis: &Apis, own: BTreeMap<String, Entry>, path: &Path) -> Result<Ap
 
 /// Beside the user's configuration: the references of `.env` files that the user has agreed to.
 pub(crate) const AGREED_REFERENCES: &str = "agreed-references";
+/// Beside the user's configuration: the hosts that the user has agreed to send keys to.
+pub(crate) const AGREED_HOSTS: &str = "agreed-hosts";
 /// Beside the user's configuration: MCP servers, and the folder of their tools.
 pub(crate) const MCP_SERVERS: &str = "mcp.toml";
 pub(crate) const MCP_TOOLS: &str = "mcp";
@@ -325,6 +331,7 @@ fn private_files(user_file: &Path) -> Vec<PathBuf> {
         MCP_SERVERS,
         MCP_TOOLS,
         AGREED_REFERENCES,
+        AGREED_HOSTS,
     ]
     .map(|name| folder.join(name));
     beside.into_iter().chain([user_file.to_path_buf()]).collect()

@@ -247,3 +247,23 @@ async fn beside_a_released_node_new_commands_name_it_and_all_nodes_agree() {
         eventually(line, async || world.line(line).output().unwrap().status.success()).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_program_asks_for_an_extension_before_its_approval_ends() {
+    let world = set_up().await;
+    world.ends(0, &format!("{APPROVE} report-bot prod/db/ --for 20s"));
+    let _run = world.start(
+        "--identity bot.identity run --proxy openai=prod/db/password -- cat",
+        "run.log",
+    );
+    world.until_logged("run.log", "approvers are asked to extend it").await;
+    world.says(0, APPROVE, "report-bot");
+
+    // An approval that no longer counts is not listed.
+    world.ends(
+        0,
+        &format!("{APPROVE} report-bot --for 10m; symbolon agent suspend lead"),
+    );
+    let given = world.ends(0, "symbolon approve --given");
+    assert!(!given.contains("prod/db"), "{given}");
+}

@@ -72,7 +72,7 @@ pub struct Token<'a> {
     /// `nbf`, s since 1970, if it has one.
     pub not_before_s: Option<u64>,
     /// All claims whose values are texts, numbers or true and false, by name. Those in an object are named like a path:
-    /// `kubernetes.io/namespace`.
+    /// `kubernetes.io/namespace`. Each text in a list is a claim of its own, `groups[deployers]`, with the value `true`.
     pub claims: BTreeMap<String, String>,
 }
 
@@ -211,6 +211,14 @@ fn flatten(above: &str, claims: &BTreeMap<String, Claim>, into: &mut BTreeMap<St
             Claim::Number(number) => number.to_string(),
             Claim::Truth(truth) => truth.to_string(),
             Claim::Object(within) => return flatten(&name, within, into),
+            // A tag holds one value, so each member of a list gets its own: `groups[deployers]`.
+            Claim::List(members) if name != "aud" => {
+                for member in members.iter().filter_map(Claim::text) {
+                    into.entry(format!("{name}[{member}]"))
+                        .or_insert_with(|| true.to_string());
+                }
+                return true;
+            }
             Claim::List(_) | Claim::Other => return true,
         };
         into.insert(name, text).is_none()

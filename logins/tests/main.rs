@@ -74,6 +74,15 @@ fn tokens_of_kubernetes_are_read_as_it_writes_them() {
 }
 
 #[test]
+fn each_text_in_a_list_is_a_claim_of_its_own() {
+    let text =
+        key(1).token(r#"{"aud":["a"],"exp":2,"iat":1,"iss":"i","sub":"s","groups":["ops","ops",["nested"],"dev"]}"#);
+    let claims = Token::read(&text).unwrap().claims;
+    let members: Vec<&String> = claims.keys().filter(|name| name.contains('[')).collect();
+    assert_eq!(members, ["groups[dev]", "groups[ops]"]);
+}
+
+#[test]
 fn tokens_that_two_readers_could_understand_differently_are_refused() {
     let with = |change: &dyn Fn(&str) -> String| {
         let text = key(1).token(&change(GITHUB));

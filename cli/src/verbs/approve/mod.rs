@@ -1,6 +1,5 @@
 //! `approve`: a person lets another principal do something for a time, refuses it, or takes that back.
 
-mod other_ways;
 mod requests;
 
 use std::time::Duration;
@@ -17,7 +16,6 @@ use crate::session::{connect_for_long, secret_path};
 use crate::settings::Settings;
 use crate::times::{brief, ms, parse_duration, time};
 use crate::{agree, passphrase, upgrade};
-pub(super) use other_ways::other_ways;
 
 const APPROVED_FOR: Duration = Duration::from_secs(30 * 60);
 const REFUSED_FOR: Duration = Duration::from_secs(3_600);

@@ -2,18 +2,17 @@
 //! its users' keys go.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, IsTerminal};
-use std::path::{Path as FilePath, PathBuf};
 
 use symbolon_client::Client;
 use symbolon_proxy::apis::Site;
 use symbolon_proxy::host::HTTPS;
 
 use crate::agree::answer;
-use crate::failure::{Error, file, usage};
+use crate::consent::Consents;
+use crate::failure::{Error, usage};
 use crate::progress::while_waiting;
-use crate::settings::{Readers, Settings, replace_file};
+use crate::settings::{AGREED_HOSTS, Settings};
 use crate::verbs::run::proxy::Api;
 
 /// The entry of a secret's metadata that names the hosts for its value.
@@ -34,13 +33,9 @@ pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> R
         port => format!("{}:{port}", site.host),
     };
     let places = Vec::from_iter(api.service.sites.iter().map(with_port)).join(",");
-    let (remembered, line) = (remembered(&settings.user_file), format!("{} {hosts}\n", api.path));
-    let before = match fs::read_to_string(&remembered) {
-        Ok(before) => before,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(file(&remembered, &error)),
-    };
-    if before.lines().any(|known| known == line.trim_end()) {
+    let subject = format!("{} {hosts}", api.path);
+    let mut consents = Consents::load(settings.user_file.with_file_name(AGREED_HOSTS), settings)?;
+    if consents.covers(&subject) {
         return Ok(());
     }
     let question = format!(
@@ -49,7 +44,7 @@ pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> R
     );
     let asked = io::stdin().is_terminal() && io::stderr().is_terminal();
     if asked && matches!(answer(&question)?.as_str(), "y" | "yes") {
-        return replace_file(&remembered, (before + &line).as_bytes(), Readers::Owner);
+        return consents.add([subject]);
     }
     Err(usage(format!(
         "{} does not go to {hosts}: only a file names that host",
@@ -74,12 +69,4 @@ async fn in_metadata(client: &Client, api: &Api) -> Result<BTreeSet<String>, Err
         .unwrap_or_default()
         .split([',', ' ']);
     Ok(hosts.map(str::to_ascii_lowercase).collect())
-}
-
-/// The hosts that the user agreed to: a file beside the configuration, where no command can write.
-fn remembered(user_file: &FilePath) -> PathBuf {
-    user_file
-        .parent()
-        .unwrap_or_else(|| FilePath::new("."))
-        .join("agreed-hosts")
 }

@@ -1,9 +1,10 @@
 //! `run -- CMD`: gives a command secrets, in its environment or in files, and masks them in its output; or lets it use
 //! keys through a proxy, without having them.
 
-pub(super) mod bindings;
+pub(crate) mod bindings;
 mod check;
 mod env_files;
+mod extension;
 mod files;
 mod guard;
 mod hosts;
@@ -225,7 +226,7 @@ pub(super) async fn run_with(
         Some(_) if between.is_some() => {
             return Err(usage("--restart would end the client's session with its server"));
         }
-        Some(within) => Some(Watches::begin(&client, std::mem::take(&mut watched), within).await?),
+        Some(within) => Some(Watches::begin(&client, std::mem::take(&mut watched), within, &run.purpose).await?),
         None => None,
     };
     if between.is_none() {
@@ -325,7 +326,7 @@ pub(super) async fn run_with(
     };
     let between = log.clone().and_then(|log| between.map(|between| between(log)));
     // Last of all, so that nothing fails between their beginning and the command's.
-    let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose).await?;
+    let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose, &mut files).await?;
     let (logins, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
     let masked = (!run.no_mask).then(|| masking::masked(&values, leases.passwords(), &guard));
     let in_variables = values.len() - in_files.len();
@@ -344,11 +345,18 @@ pub(super) async fn run_with(
         }
         plain.give(command, &guard, apart.is_some());
     });
+    let proxied_keys = proxy
+        .iter()
+        .flat_map(|proxy| &proxy.keys)
+        .map(|key| key.path.to_string());
+    let leased_roles = run.given.leases.iter().map(|lease| lease.role.path());
+    let renewed_paths: Vec<String> = proxied_keys.chain(leased_roles).collect();
     let command = async {
         let ended = tokio::select! {
             ended = restart::follow(command, watches) => ended,
             never = restart::tell(&client, watched) => match never {},
             never = leases.keep(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
+            never = extension::request_in_time(&client, rights.as_ref(), &renewed_paths, &run.purpose) => match never {},
         };
         leases.end().await;
         ended

@@ -1,4 +1,4 @@
-//! `--restart`: the command starts anew once one of its values has a new version, or one of its leases is over.
+//! `--restart`: the command starts anew once one of its values has changed, or one of its leases is over.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -10,7 +10,7 @@ use futures::future::{join_all, pending};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
-use symbolon_client::{ChangeKind, Client, Watch};
+use symbolon_client::{Change, ChangeKind, Client, Watch};
 use symbolon_gateway::roles::LEASES;
 use symbolon_wire::Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -43,12 +43,19 @@ pub(super) struct Watches {
     client: Client,
     each: Vec<(String, Watch)>,
     within: Duration,
+    /// The user's purpose, which policies may require.
+    purpose: String,
     lost: (UnboundedSender<String>, UnboundedReceiver<String>),
 }
 
 impl Watches {
     /// Begins before the values are read, so that no change is lost.
-    pub(super) async fn begin(client: &Client, paths: Vec<String>, within: Duration) -> Result<Self, Error> {
+    pub(super) async fn begin(
+        client: &Client,
+        paths: Vec<String>,
+        within: Duration,
+        purpose: &str,
+    ) -> Result<Self, Error> {
         let mut each = Vec::new();
         for path in paths {
             let watch = while_waiting("connecting", client.watch(&path, None)).await?;
@@ -59,6 +66,7 @@ impl Watches {
             client,
             each,
             within,
+            purpose: purpose.to_owned(),
             lost: unbounded_channel(),
         })
     }
@@ -68,10 +76,11 @@ impl Watches {
         self.lost.0.clone()
     }
 
-    /// Waits until one has a new version; returns its path.
+    /// Waits until one has a new value; returns its path.
     async fn changed(&mut self) -> String {
         let each = std::mem::take(&mut self.each);
-        let mut each: FuturesUnordered<_> = each.into_iter().map(|(path, watch)| new_version(path, watch)).collect();
+        let new_value = |(path, watch)| new_value(&self.client, &self.purpose, path, watch);
+        let mut each: FuturesUnordered<_> = each.into_iter().map(new_value).collect();
         tokio::select! {
             Some(path) = each.next() => path,
             path = self.lost.1.recv() => path.unwrap_or_default(),
@@ -102,8 +111,8 @@ pub(super) async fn tell(client: &Client, paths: Vec<String>) -> Infallible {
 }
 
 /// Waits until a command that starts anew would get its new value. A folder is no secret.
-async fn readable(client: &Client, path: &str) {
-    while let Err(error) = client.get(path, None, "restart").await
+async fn readable(client: &Client, path: &str, purpose: &str) {
+    while let Err(error) = client.get(path, None, purpose).await
         && error.code != Code::NotFound
     {
         say(&format!(
@@ -125,10 +134,22 @@ async fn follows_a_leak(client: &Client, path: &str) -> bool {
     before.is_some_and(|before| (before..=before + 1).contains(&known.latest))
 }
 
-async fn new_version(path: String, mut watch: Watch) -> String {
+/// Returns whether a write has stored the value that was there before. If that cannot be read, it counts as another.
+async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool {
+    let Some(&version) = change.versions.last().filter(|version| **version > 1) else {
+        return false;
+    };
+    let read = |version| client.get(&change.path, Some(version), purpose);
+    let both = tokio::try_join!(read(version - 1), read(version));
+    both.is_ok_and(|(before, now)| before.value.expose() == now.value.expose())
+}
+
+async fn new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
     loop {
         match watch.next().await {
-            Ok(change) if change.kind == ChangeKind::Put => return change.path.to_string(),
+            Ok(change) if change.kind == ChangeKind::Put && !repeats_value(client, &change, purpose).await => {
+                return change.path;
+            }
             Ok(_) => {}
             // The nodes remember no more whether it has changed.
             Err(error) if error.code == Code::TooFarBehind => return path.trim_end_matches('/').to_owned(),
@@ -159,6 +180,7 @@ pub(super) async fn follow(
     };
     let signals = signals::watch(&[]).map_err(|error| local(format!("signals cannot be watched: {error}")))?;
     let (client, within) = (watches.client.clone(), watches.within);
+    let purpose = watches.purpose.clone();
     let mut change = pin!(watches.changed());
     let mut known = None;
     let path = tokio::select! {
@@ -175,7 +197,7 @@ pub(super) async fn follow(
                 if !is_urgent {
                     tokio::time::sleep(within.mul_f64(rand::random())).await;
                 }
-                readable(&client, &path).await;
+                readable(&client, &path, &purpose).await;
             } => {
                 say(&format!("{path} has changed: the command ends, and starts anew"));
                 // The command gets it, as if somebody had sent it to this program.
@@ -210,7 +232,7 @@ pub(super) async fn follow(
     say(&format!(
         "the command has ended with {failed}, and {path} has changed: it starts anew"
     ));
-    readable(&client, &path).await;
+    readable(&client, &path, &purpose).await;
     Ok(ended(failed, true))
 }
 

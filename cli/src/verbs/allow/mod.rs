@@ -1,12 +1,15 @@
 //! `allow`: writes a policy for an agent, or for the jobs of a platform, into the team's folder, and puts it in force.
 
+mod approvals;
+mod scope;
+
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
-use symbolon_gateway::roles::{LEASES, RoleName};
 use symbolon_logins::job::group;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
@@ -25,6 +28,9 @@ use crate::settings::Settings;
 use crate::text::shell_words;
 use crate::times::{Expiry, parse_expiry, show_ms, time};
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
+use crate::verbs::policy::in_force;
+use approvals::Review;
+use scope::Scope;
 
 /// How files begin that this command may replace.
 const MADE_BY: &str = "// Made by: symbolon allow ";
@@ -41,13 +47,16 @@ pub(crate) struct Allow {
     /// Agent; or platform and job: github:acme/shop, gitlab:acme/shop, prod-k8s:NAMESPACE/ACCOUNT
     #[arg(value_name = "WHO")]
     whom: String,
-    /// Secret or folder that it may read (repeatable)
+    /// Secret or folder that it may read; a trailing / means the folder (repeatable)
     #[arg(long, required = true, value_name = "PATH")]
     read: Vec<String>,
+    /// Paths without a trailing / are secrets, even if they do not exist yet
+    #[arg(long)]
+    secret: bool,
     /// Until when: 90d, or 2027-06-30
     #[arg(long, value_parser = parse_expiry, value_name = "TIME", allow_hyphen_values = true)]
     expires: Expiry,
-    /// Only while it is approved; the people of this group get the right to approve it
+    /// Require an approval by a person of this group, whatever other policies permit
     #[arg(long, value_name = "GROUP")]
     if_approved_by: Option<String>,
     /// Only jobs on this branch, such as main or 'release/*'
@@ -59,7 +68,7 @@ pub(crate) struct Allow {
     /// Only jobs of this deployment environment
     #[arg(long)]
     environment: Option<String>,
-    /// Only jobs whose token has this claim (repeatable)
+    /// Only jobs whose token has this claim, or a list with this value (repeatable)
     #[arg(long = "claim", value_name = "CLAIM=VALUE")]
     claims: Vec<String>,
     /// Include jobs that outsiders can start, such as those of pull_request_target
@@ -98,24 +107,23 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         Some((platform, who)) => jobs(allow, &client, platform, who).await?,
         None => agent(allow, &client).await?,
     };
-    let mut resources = Vec::new();
-    for path in &allow.read {
-        resources.push(resource(&client, path).await?);
-    }
     let name = allow.file_name(&subject);
-    let text = policy(allow, &subject, &resources, (&name, expires_ms));
     let current = while_waiting("asking for the current policies", client.policies()).await?;
-    let mut warnings = Vec::new();
+    let previous = current.sources.iter().find(|source| source.name.ends_with(&name));
+    let previous = previous.map_or("", |source| source.text.as_str());
+    let mut scopes = Vec::new();
+    for path in &allow.read {
+        scopes.push(Scope::resolve(&client, path, allow.secret, previous).await?);
+    }
     if let Some(group) = &allow.if_approved_by {
         secret_path(group)?;
-        warnings =
-            super::approve::other_ways(&client, (&current, &name), (&subject.whom.name, group), &allow.read).await?;
-    } else if current
-        .sources
-        .iter()
-        .any(|old| old.name.ends_with(&name) && old.text.contains("context.approvals"))
-    {
-        warnings.push("so far this needed an approval, and now it needs none; --if-approved-by keeps that".to_owned());
+    }
+    let text = policy(allow, &subject, &scopes, (&name, expires_ms));
+
+    let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), &scopes).await?;
+    if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
+        warnings
+            .insert("so far this needed an approval, and now it needs none; --if-approved-by keeps that".to_owned());
     }
     let made = Made::new(&allow.policies, current, vec![(name, text)])?;
     say(&made.differences());
@@ -146,6 +154,32 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     };
     made.put_in_force(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
         .await
+}
+
+/// Compares the new policy in `file` with what the others say about approvals.
+async fn approval_warnings(
+    allow: &Allow,
+    client: &Client,
+    subject: &Subject,
+    (current, file): (&v1::PoliciesReply, &str),
+    scopes: &[Scope],
+) -> Result<BTreeSet<String>, Error> {
+    let principals = while_waiting("asking for principals", client.principals()).await?;
+    let principals = principals.principals;
+    // Jobs are not among them, and get no approvals.
+    let Some(holder) = principals.iter().find(|principal| principal.name == subject.whom.name) else {
+        return Ok(BTreeSet::new());
+    };
+    let review = Review {
+        policies: &in_force(current)?,
+        file,
+        holder,
+        scopes,
+    };
+    match &allow.if_approved_by {
+        Some(group) => review.with_approval(group, &principals),
+        None => review.without_approval(),
+    }
 }
 
 /// A registered principal. The policy names its id too, because a name can go to another one.
@@ -206,6 +240,9 @@ impl Allow {
         for (option, value) in options.chain(claims).chain(paths) {
             words.extend([option.to_owned(), value.clone()]);
         }
+        if self.secret {
+            words.push("--secret".to_owned());
+        }
         if self.also_by_outsiders {
             words.push("--also-by-outsiders".to_owned());
         }
@@ -230,42 +267,6 @@ impl Allow {
         let mut name = plain(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
-    }
-}
-
-/// The scope of a secret or a folder. An operator who may not look takes it for a folder, unless it is one of a few words.
-async fn resource(client: &Client, path: &str) -> Result<String, Error> {
-    // `leases/main` is the right to revoke leases, and `leases/main/` holds the roles.
-    let is_of_roles = path.ends_with('/')
-        && path
-            .trim_end_matches('/')
-            .rsplit_once('/')
-            .is_some_and(|(folder, _)| folder == LEASES);
-    let path = secret_path(path.trim_end_matches('/'))?;
-    match while_waiting("looking at the path", client.metadata(path.as_str())).await {
-        Ok(_) if is_of_roles => Ok(format!("resource in Folder::\"{path}\"")),
-        Ok(_) => Ok(format!("resource == Secret::\"{path}\"")),
-        Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => {
-            let listed = while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await;
-            // Who may not look cannot be warned.
-            let is_empty = listed.is_ok_and(|page| page.entries.is_empty());
-            if is_empty {
-                say(&format!("warning: there is nothing in {path} yet"));
-            }
-            // A role that is still to come is no folder.
-            Ok(
-                match path
-                    .as_str()
-                    .parse::<RoleName>()
-                    .is_ok_and(|role| role.path() == path.as_str())
-                    && is_empty
-                {
-                    true => format!("resource == Secret::\"{path}\""),
-                    false => format!("resource in Folder::\"{path}\""),
-                },
-            )
-        }
-        Err(error) => Err(error),
     }
 }
 
@@ -325,7 +326,10 @@ async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Resu
         let (claim, value) = claim
             .split_once('=')
             .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
-        with(claim, "==", value)?;
+        let (member, claim, value) = (quoted(&format!("{claim}[{value}]"))?, quoted(claim)?, quoted(value)?);
+        conditions.push(format!(
+            "(principal.hasTag({claim}) && principal.getTag({claim}) == {value} || principal.hasTag({member}))"
+        ));
     }
     let shown = format!("{platform}:{}", whom.name);
     let ids = whom.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
@@ -339,7 +343,7 @@ async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Resu
     })
 }
 
-fn policy(allow: &Allow, subject: &Subject, resources: &[String], (file, expires_ms): (&str, u64)) -> String {
+fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_ms): (&str, u64)) -> String {
     let until = until(expires_ms);
     let ends = [format!("context.logTime < {expires_ms} // {until}")];
     let id = file.trim_end_matches(".cedar");
@@ -382,6 +386,12 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[String], (file, expires
             &["approve"],
             &[&what, &ends],
         );
+        // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
+        // the wider policy would apply from that day on.
+        text.push_str(&format!(
+            "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"read\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
+            who.join(" &&\n  ")
+        ));
     }
     text
 }

@@ -1,0 +1,96 @@
+//! Remembers what the user has allowed a project's files to do. Each consent applies to one cluster, because a project can
+//! select another cluster, where the same path is another secret.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use crate::failure::Error;
+use crate::output::say;
+use crate::session::endpoint;
+use crate::settings::{Readers, Settings, replace_file};
+
+/// A file beside the user's configuration, with one line for each consent: `GENESIS-HASH SUBJECT`.
+pub(crate) struct Consents {
+    file: PathBuf,
+    lines: BTreeSet<String>,
+    /// The genesis hash of the selected cluster, in hex. It is empty if no cluster is selected.
+    cluster: String,
+    /// Earlier builds wrote lines without a cluster. These count only for a cluster that the user has selected.
+    accepts_unbound: bool,
+}
+
+impl Consents {
+    pub(crate) fn load(file: PathBuf, settings: &Settings) -> Result<Self, Error> {
+        let text = match file.exists() {
+            true => crate::text::read(&file)?,
+            false => String::new(),
+        };
+        // Without a valid address nothing can be read, and connecting reports the reason.
+        let cluster = endpoint(settings).map(|endpoint| hex::encode(endpoint.genesis()));
+        Ok(Self {
+            file,
+            lines: text.lines().map(str::to_owned).collect(),
+            cluster: cluster.unwrap_or_default(),
+            accepts_unbound: !settings.project_selects_cluster,
+        })
+    }
+
+    /// Returns whether the user has never agreed to anything here, for any cluster.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// Returns whether the user has agreed to `subject` for the selected cluster. A consent from an earlier build is bound
+    /// to the first cluster that uses it.
+    pub(crate) fn covers(&mut self, subject: &str) -> bool {
+        if self.lines.contains(&self.line(subject)) {
+            return true;
+        }
+        let is_unbound = self.accepts_unbound && self.lines.contains(subject);
+        if is_unbound && let Err(error) = self.add([subject.to_owned()]) {
+            say(&format!(
+                "warning: your earlier consent could not be limited to this cluster: {}",
+                error.message
+            ));
+        }
+        is_unbound
+    }
+
+    pub(crate) fn add(&mut self, subjects: impl IntoIterator<Item = String>) -> Result<(), Error> {
+        for subject in subjects {
+            self.lines.remove(&subject);
+            self.lines.insert(self.line(&subject));
+        }
+        let text: String = self.lines.iter().map(|line| format!("{line}\n")).collect();
+        replace_file(&self.file, text.as_bytes(), Readers::Owner)
+    }
+
+    fn line(&self, subject: &str) -> String {
+        format!("{} {subject}", self.cluster)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consent_counts_for_one_cluster_and_an_old_one_not_for_a_projects_choice() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("consents");
+        std::fs::write(&file, "KEY=shop/key\n").unwrap();
+        let covers = |cluster: &str, accepts_unbound| {
+            let text = std::fs::read_to_string(&file).unwrap();
+            let mut consents = Consents {
+                file: file.clone(),
+                lines: text.lines().map(str::to_owned).collect(),
+                cluster: cluster.to_owned(),
+                accepts_unbound,
+            };
+            consents.covers("KEY=shop/key")
+        };
+        assert!(!covers("prod", false));
+        assert!(covers("dev", true));
+        assert!(covers("dev", false) && !covers("prod", true));
+    }
+}

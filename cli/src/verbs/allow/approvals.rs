@@ -1,0 +1,103 @@
+//! Warns where a new policy of `allow` and the other policies disagree about approvals.
+
+use std::collections::BTreeSet;
+
+use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Resource};
+use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::v1;
+
+use super::scope::Scope;
+use crate::failure::Error;
+use crate::verbs::access::{TENANT, rules};
+
+/// A new policy, and what is in force beside it.
+pub(super) struct Review<'a> {
+    pub(super) policies: &'a PolicySet,
+    /// The name of the new policy's file, which replaces a file of the same name.
+    pub(super) file: &'a str,
+    /// The agent that gets access.
+    pub(super) holder: &'a v1::Principal,
+    pub(super) scopes: &'a [Scope],
+}
+
+impl Review<'_> {
+    /// Returns warnings for a policy without `--if-approved-by`: where the holder has needed an approval so far.
+    pub(super) fn without_approval(&self) -> Result<BTreeSet<String>, Error> {
+        let named = self.policies.names().filter_map(|name| match name.kind {
+            "Secret" => Some(name.id),
+            "Folder" => Some(format!("{}/any", name.id)),
+            _ => None,
+        });
+        let mut secrets: BTreeSet<String> = self.scopes.iter().map(Scope::example).collect();
+        secrets.extend(named.filter(|path| self.scopes.iter().any(|scope| scope.contains(path))));
+
+        let mut warnings = BTreeSet::new();
+        for path in secrets {
+            let mut guards = self.other_policies(self.holder, Action::Read, &path)?;
+            guards.retain(|policy| self.policies.asking_for_approvals().any(|asking| asking == policy));
+            match guards.iter().find(|policy| policy.effect == Effect::Forbid) {
+                Some(forbid) => drop(warnings.insert(format!("{} still requires an approval", place(forbid)))),
+                None => warnings.extend(guards.iter().map(|permit| {
+                    format!(
+                        "{} required an approval, and this policy does not. To keep the requirement, run the \
+                         symbolon allow --if-approved-by for that path again",
+                        place(permit)
+                    )
+                })),
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns warnings for a policy with `--if-approved-by GROUP`.
+    pub(super) fn with_approval(
+        &self,
+        group: &String,
+        principals: &[v1::Principal],
+    ) -> Result<BTreeSet<String>, Error> {
+        let human_kinds = [PrincipalKind::Person as u32, PrincipalKind::Operator as u32];
+        let (members, outsiders): (Vec<_>, Vec<_>) = principals
+            .iter()
+            .filter(|person| human_kinds.contains(&person.kind))
+            .filter(|person| ![&person.owner, &person.name].contains(&&self.holder.owner))
+            .partition(|person| person.groups.contains(group));
+
+        let mut warnings = BTreeSet::new();
+        if members.is_empty() {
+            warnings.insert(format!(
+                "{group} has no person yet, beside this agent's owner: symbolon agent register FILE.pub --kind person --group {group}"
+            ));
+        }
+        for path in self.scopes.iter().map(Scope::example) {
+            for permit in self.plain_permits(self.holder, Action::Read, &path)? {
+                warnings.insert(format!("{permit} no longer lets it read there without an approval"));
+            }
+            for person in &outsiders {
+                for permit in self.plain_permits(person, Action::Approve, &path)? {
+                    warnings.insert(format!("{permit} may let people outside {group} approve it too"));
+                }
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns the places of the other policies that permit this without an approval.
+    fn plain_permits(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<String>, Error> {
+        let mut permits = self.other_policies(principal, action, path)?;
+        permits.retain(|policy| {
+            policy.effect == Effect::Permit && self.policies.asking_for_approvals().all(|asking| asking != policy)
+        });
+        Ok(permits.iter().map(place).collect())
+    }
+
+    fn other_policies(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<PolicyRef>, Error> {
+        let secret = Resource::Secret { tenant: TENANT, path };
+        let applying = rules(self.policies, principal, action, Some(secret))?;
+        let policies = applying.into_iter().map(|rule| rule.policy);
+        Ok(policies.filter(|policy| !policy.file.ends_with(self.file)).collect())
+    }
+}
+
+fn place(policy: &PolicyRef) -> String {
+    format!("{}:{}", policy.file, policy.line)
+}

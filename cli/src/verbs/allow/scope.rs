@@ -1,0 +1,122 @@
+//! Decides whether a path of `allow --read` means a secret or a folder.
+
+use std::fmt;
+use std::io::IsTerminal as _;
+
+use symbolon_client::Client;
+use symbolon_gateway::roles::LEASES;
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+
+use crate::agree::answer;
+use crate::failure::{Error, usage};
+use crate::output::say;
+use crate::progress::while_waiting;
+use crate::session::secret_path;
+
+/// What a policy applies to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Scope {
+    Secret(Path),
+    /// All secrets below the path, but not the secret of the same name.
+    Folder(Path),
+}
+
+impl Scope {
+    /// Resolves a path as the operator typed it. `only_secrets` is the flag `--secret`, and `previous` is the policy that
+    /// this command renews, or empty.
+    pub(super) async fn resolve(
+        client: &Client,
+        typed: &str,
+        only_secrets: bool,
+        previous: &str,
+    ) -> Result<Self, Error> {
+        let path = secret_path(typed.trim_end_matches('/'))?;
+        let (secret, folder) = (Self::Secret(path.clone()), Self::Folder(path.clone()));
+        if typed.ends_with('/') {
+            return Ok(folder);
+        }
+        // `leases/main` is the permission to revoke leases, and `leases/main/orders` is a role.
+        let is_lease_record = matches!(
+            path.as_str().split('/').collect::<Vec<_>>()[..],
+            [LEASES, _] | [LEASES, _, _]
+        );
+        if only_secrets || is_lease_record || previous.contains(&secret.to_string()) {
+            return Ok(secret);
+        }
+
+        let is_secret = visible(while_waiting("looking at the path", client.metadata(path.as_str())).await)?;
+        let entries = visible(while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await)?;
+        let is_secret = is_secret.map(|metadata| metadata.is_some());
+        let is_folder = entries.map(|page| page.is_some_and(|page| !page.entries.is_empty()));
+        match (is_secret, is_folder) {
+            (Some(true), is_folder) => {
+                if is_folder == Some(true) {
+                    say(&format!(
+                        "note: {path} means the secret of that name; write {path}/ for the folder"
+                    ));
+                }
+                Ok(secret)
+            }
+            (Some(false), Some(true)) => Ok(folder),
+            _ if previous.contains(&folder.to_string()) => Ok(folder),
+            _ if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() => {
+                match answer(&format!("Is {path} a secret or a folder? Type secret or folder:"))?.as_str() {
+                    "secret" => Ok(secret),
+                    "folder" => Ok(folder),
+                    _ => Err(ambiguous(&path)),
+                }
+            }
+            // Scripts grant access to a folder before they fill it, and no existing secret is exposed.
+            (Some(false), Some(false)) => {
+                say(&format!(
+                    "warning: there is nothing in {path} yet, so it is taken for a folder; add --secret if it is a secret"
+                ));
+                Ok(folder)
+            }
+            _ => Err(ambiguous(&path).because("you may not look at that path")),
+        }
+    }
+
+    /// Returns the path of a secret within this scope, for trying policies.
+    pub(super) fn example(&self) -> String {
+        match self {
+            Self::Secret(path) => path.to_string(),
+            Self::Folder(path) => format!("{path}/any"),
+        }
+    }
+
+    pub(super) fn contains(&self, secret: &str) -> bool {
+        match self {
+            Self::Secret(path) => path.as_str() == secret,
+            Self::Folder(path) => secret
+                .strip_prefix(path.as_str())
+                .is_some_and(|rest| rest.starts_with('/')),
+        }
+    }
+}
+
+/// Writes the resource part of a Cedar policy's scope.
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Secret(path) => write!(f, "resource == Secret::\"{path}\""),
+            Self::Folder(path) => write!(f, "resource in Folder::\"{path}\""),
+        }
+    }
+}
+
+/// Returns `None` if the operator may not look, and `Some(None)` if nothing is there.
+fn visible<T>(lookup: Result<T, Error>) -> Result<Option<Option<T>>, Error> {
+    match lookup {
+        Ok(found) => Ok(Some(Some(found))),
+        Err(error) if error.code == Code::NotFound => Ok(Some(None)),
+        Err(error) if error.code == Code::Denied => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn ambiguous(path: &Path) -> Error {
+    usage(format!("{path} could be a secret or a folder; nothing was changed"))
+        .next(format!("write {path}/ for the folder, or add --secret for the secret"))
+}

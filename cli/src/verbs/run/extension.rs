@@ -1,0 +1,84 @@
+//! Asks approvers for an extension before an approval expires, while the command still has its lease or its key.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::future::pending;
+use symbolon_client::voucher::marked;
+use symbolon_client::{Client, Rights};
+use symbolon_wire::Code;
+use symbolon_wire::rights::EXTENSION_MARK;
+
+use crate::child::tell;
+use crate::times::brief;
+
+/// The longest pause between two looks. Nodes report a new approval immediately.
+const LOOK_EVERY: Duration = Duration::from_secs(600);
+/// The pause after the nodes did not answer.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+/// Added to a wait, because this machine knows the cluster's time only approximately.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// Watches the approvals that cover `paths`, and asks once about each before it expires.
+pub(super) async fn request_in_time(
+    client: &Client,
+    rights: Option<&Rights>,
+    paths: &[String],
+    purpose: &str,
+) -> Infallible {
+    // Jobs get no approvals.
+    let Some(mut rights) = rights.filter(|_| client.login().is_none()).cloned() else {
+        return pending().await;
+    };
+    let purpose = marked(purpose, EXTENSION_MARK);
+    let mut requested = BTreeSet::new();
+    loop {
+        let pause = match request_due(client, paths, &purpose, &mut requested).await {
+            Ok(pause) => pause,
+            // Nodes of an earlier build have no approvals, and a suspended agent has none that count.
+            Err(Code::Malformed | Code::UnknownVersion | Code::UnknownKey | Code::Denied) => LOOK_EVERY,
+            Err(_) => RETRY_EVERY,
+        };
+        rights.changed(pause).await;
+    }
+}
+
+/// Requests the extensions that are due, and returns the time until the next one is. `requested` has the path and expiry of
+/// each earlier request.
+async fn request_due(
+    client: &Client,
+    paths: &[String],
+    purpose: &str,
+    requested: &mut BTreeSet<(String, u64)>,
+) -> Result<Duration, Code> {
+    let holders = client.holders(client.identity().name()).await;
+    let holders = holders.map_err(|error| error.code)?;
+    let approvals = holders.iter().flat_map(|holder| &holder.approvals);
+    let mut pause = LOOK_EVERY;
+    for approval in approvals.filter(|approval| !approval.refused) {
+        let now_ms = client.ask_the_time().await;
+        if !approval.expires_soon(now_ms) {
+            pause = pause.min(Duration::from_millis(approval.extendable_from_ms() - now_ms) + MARGIN);
+            continue;
+        }
+        let is_covered = |path: &&String| approval.what.iter().any(|item| item.covers("read", path, false));
+        for path in paths.iter().filter(is_covered) {
+            let request = (path.clone(), approval.until_ms);
+            if requested.contains(&request) {
+                continue;
+            }
+            match client.get(path, None, purpose).await {
+                Err(error) if error.code == Code::ApprovalMissing => tell(&format!(
+                    "the approval for {path} expires at {} UTC; approvers are asked to extend it",
+                    brief(approval.until_ms, now_ms)
+                )),
+                Err(error) => return Err(error.code),
+                // The command does not depend on this approval.
+                Ok(_) => {}
+            }
+            requested.insert(request);
+        }
+    }
+    Ok(pause)
+}
