@@ -65,6 +65,27 @@ pub struct Event {
     pub text: String,
 }
 
+impl Event {
+    /// Returns a stand-in for a receiver that rejects this event. It has no text that a principal has chosen.
+    #[must_use]
+    pub fn notice(&self) -> Self {
+        let command = match self.kind {
+            Kind::ApprovalMissing => "symbolon approve",
+            _ => "symbolon audit search --since 1d",
+        };
+        Self {
+            principal: String::new(),
+            resources: Vec::new(),
+            purpose: String::new(),
+            text: format!(
+                "This receiver has rejected a message of {}. To see what it was about: {command}",
+                self.time
+            ),
+            ..self.clone()
+        }
+    }
+}
+
 /// What has been told.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Told {

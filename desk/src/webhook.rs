@@ -1,5 +1,7 @@
 //! Sends an event to Slack, to Teams, or as JSON.
 
+use std::time::Duration;
+
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::json;
 use sha2::Sha256;
@@ -8,6 +10,54 @@ use symbolon_crypto::secret::SecretBytes;
 use url::Url;
 
 use crate::events::Event;
+
+/// Hosts of Teams workflows and connectors end so.
+const TEAMS_HOSTS: [&str; 7] = [
+    ".powerplatform.com",
+    ".powerautomate.com",
+    ".flow.microsoft.com",
+    ".logic.azure.com",
+    ".logic.azure.us",
+    ".webhook.office.com",
+    ".webhook.office365.us",
+];
+/// Teams connectors answer 200 after a failure too, with this text before the real status.
+const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
+/// Statuses with which receivers and their firewalls reject the content of a message.
+const REJECTIONS: [u16; 6] = [400, 403, 406, 413, 422, 451];
+/// The longest `Retry-After` that is followed.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+
+/// Why an event has not arrived.
+#[derive(Debug)]
+pub struct Undelivered {
+    /// The cause.
+    pub error: Error,
+    /// Whether the receiver may have rejected this message for its content.
+    pub is_rejected: bool,
+    /// The pause that the receiver asks for.
+    pub retry_after: Duration,
+}
+
+impl From<Error> for Undelivered {
+    fn from(error: Error) -> Self {
+        Self {
+            error,
+            is_rejected: false,
+            retry_after: Duration::ZERO,
+        }
+    }
+}
+
+impl Undelivered {
+    fn of_status(host: &str, status: u16, retry_after: Option<Duration>) -> Self {
+        Self {
+            error: Error::new(Code::Local, format!("{host} answers {status}")),
+            is_rejected: REJECTIONS.contains(&status) && retry_after.is_none(),
+            retry_after: retry_after.unwrap_or_default().min(RETRY_AFTER_MAX),
+        }
+    }
+}
 
 /// What a receiver takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +75,7 @@ impl Format {
         let is_among = |all: &[&str]| all.iter().any(|end| host.ends_with(end));
         match () {
             () if is_among(&[".slack.com", ".slack-gov.com"]) => Self::Slack,
-            () if is_among(&[".powerplatform.com", ".logic.azure.com", ".webhook.office.com"]) => Self::Teams,
+            () if is_among(&TEAMS_HOSTS) => Self::Teams,
             () => Self::Json,
         }
     }
@@ -70,11 +120,21 @@ impl Webhook {
         })
     }
 
+    /// Returns the pause between two messages: Slack takes one a second, and Teams four.
+    #[must_use]
+    pub fn interval(&self) -> Duration {
+        match self.format {
+            Format::Slack => Duration::from_secs(1),
+            Format::Teams => Duration::from_millis(250),
+            Format::Json => Duration::ZERO,
+        }
+    }
+
     /// Sends one event.
     ///
     /// # Errors
     /// The receiver has not taken it.
-    pub async fn send(&self, event: &Event) -> Result<(), Error> {
+    pub async fn send(&self, event: &Event) -> Result<(), Undelivered> {
         let failed = |why: String| Error::new(Code::Local, why);
         let body = self.format.body(event).to_string();
         let mut headers = Vec::new();
@@ -88,13 +148,42 @@ impl Webhook {
                 ),
             ));
         }
-        symbolon_web::post(self.url.as_str(), body, &headers)
-            .await
-            .map_err(|error| match error {
-                symbolon_web::Failed::Url(_) => failed("the webhook's address cannot be used".to_owned()),
-                // A redirection would repeat the address.
-                symbolon_web::Failed::Status { host, status, .. } => failed(format!("{host} answers {status}")),
-                error => failed(error.to_string()),
-            })
+        let host = self.url.host_str().unwrap_or_default();
+        match symbolon_web::post(self.url.as_str(), body, &headers).await {
+            Ok(answer) => match status_in_body(&answer) {
+                Some(status) => Err(Undelivered::of_status(host, status, None)),
+                None => Ok(()),
+            },
+            Err(symbolon_web::Failed::Url(_)) => Err(failed("the webhook's address cannot be used".to_owned()).into()),
+            // Its own text would repeat the address after a redirection.
+            Err(symbolon_web::Failed::Status {
+                status, retry_after, ..
+            }) => Err(Undelivered::of_status(host, status.as_u16(), retry_after)),
+            Err(error) => Err(failed(error.to_string()).into()),
+        }
+    }
+}
+
+/// Returns the status of a failure that Teams reports in the body of a successful answer.
+fn status_in_body(answer: &[u8]) -> Option<u16> {
+    let (_, rest) = std::str::from_utf8(answer).ok()?.split_once(TEAMS_ERROR)?;
+    rest.get(..3)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn teams_is_recognized_by_its_hosts_and_its_failures_by_their_text() {
+        for host in [
+            "a.environment.api.powerplatform.com",
+            "a.powerautomate.com",
+            "emea.flow.microsoft.com",
+        ] {
+            assert_eq!(Format::of_host(host), Format::Teams);
+        }
+        let throttled = b"Webhook message delivery failed with error: Microsoft Teams endpoint returned HTTP error 429 with ContextId";
+        assert_eq!([status_in_body(throttled), status_in_body(b"1")], [Some(429), None]);
     }
 }

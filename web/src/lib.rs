@@ -19,7 +19,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -32,6 +32,10 @@ use crate::address::inner;
 const DIAL_WITHIN: Duration = Duration::from_secs(5);
 /// The document arrives whole within this time.
 const WITHIN: Duration = Duration::from_secs(15);
+
+/// Limits for the body of the answer to a POST.
+const POST_ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const POST_ANSWER_BYTES_MAX: usize = 4_096;
 
 /// A document to fetch.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +83,8 @@ pub enum Failed {
         status: StatusCode,
         /// Where it points to.
         to: String,
+        /// The pause that its `Retry-After` asks for.
+        retry_after: Option<Duration>,
     },
     /// The connection broke, or the document is too large.
     #[error("the answer of {host} did not arrive whole: {why}")]
@@ -91,6 +97,18 @@ pub enum Failed {
     /// It took too long.
     #[error("{0} did not answer in time")]
     Late(String),
+}
+
+/// Parses `Retry-After`, which holds seconds or a date (RFC 9110, 10.2.3).
+fn retry_after(header: &HeaderValue) -> Option<Duration> {
+    let text = header.to_str().ok()?.trim();
+    let until_date = || {
+        httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(std::time::SystemTime::now())
+            .ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -108,17 +126,18 @@ pub async fn get(get: Get<'_>) -> Result<Bytes, Failed> {
 type Sent<'a> = (String, &'a [(&'a str, String)]);
 
 /// Sends JSON to a webhook, which may be on this machine or in a private network. Any status from 200 to 299 is a success.
+/// Returns the body of the answer if it is short.
 ///
 /// # Errors
 /// [`Failed`].
-pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<(), Failed> {
+pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<Bytes, Failed> {
     let to = Get {
         url,
         authorization: None,
         inner: true,
         bytes_max: 0,
     };
-    ask(to, Some((json, headers))).await.map(drop)
+    ask(to, Some((json, headers))).await
 }
 
 async fn ask(get: Get<'_>, sent: Option<Sent<'_>>) -> Result<Bytes, Failed> {
@@ -179,13 +198,24 @@ async fn fetch(get: Get<'_>, sent: Option<Sent<'_>>, uri: &Uri, host: &str, secu
         .await
         .map_err(|error| cut(error.to_string()))?;
     if is_post && answer.status().is_success() {
-        return Ok(Bytes::new());
+        // The request was accepted, whatever becomes of the answer's body.
+        let body = tokio::time::timeout(
+            POST_ANSWER_WITHIN,
+            Limited::new(answer.into_body(), POST_ANSWER_BYTES_MAX).collect(),
+        );
+        return Ok(body
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .map(|body| body.to_bytes())
+            .unwrap_or_default());
     }
     if answer.status() != StatusCode::OK {
         let to = answer.headers().get(LOCATION).and_then(|to| to.to_str().ok());
         return Err(Failed::Status {
             host: host.to_owned(),
             status: answer.status(),
+            retry_after: answer.headers().get(http::header::RETRY_AFTER).and_then(retry_after),
             to: to.map_or_else(String::new, |to| format!(", and points to {to}")),
         });
     }
@@ -275,13 +305,32 @@ async fn dial(addresses: &[SocketAddr]) -> Result<TcpStream, String> {
     Err(last)
 }
 
+/// Returns the certificates that this machine trusts, as DER: those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if one of them is
+/// set, and otherwise the system's.
+#[must_use]
+pub fn trusted_certificates() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// Returns the certificates in the operating system's own bundle, whatever `SSL_CERT_FILE` and `SSL_CERT_DIR` say.
+#[must_use]
+pub fn system_certificates() -> Vec<CertificateDer<'static>> {
+    let bundles = [
+        "/etc/ssl/certs/ca-certificates.crt",
+        "/etc/pki/tls/certs/ca-bundle.crt",
+        "/etc/ssl/cert.pem",
+    ];
+    let bundle = bundles.into_iter().map(std::path::Path::new).find(|path| path.exists());
+    rustls_native_certs::load_certs_from_paths(bundle, None).certs
+}
+
 /// How to check servers' certificates: with the authorities that this machine trusts.
 ///
 /// # Errors
 /// Why the cryptography cannot be used.
 pub fn tls() -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(trusted_certificates());
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

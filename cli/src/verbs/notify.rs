@@ -13,7 +13,7 @@ use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_desk::events::{Event, Kind, Told};
 use symbolon_desk::follow::{Cursor, Follower};
-use symbolon_desk::webhook::{Format, Webhook};
+use symbolon_desk::webhook::{Format, Undelivered, Webhook};
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,7 @@ use crate::failure::{Error, file, local, usage};
 use crate::output::{printable, say};
 use crate::session::connect_for_long;
 use crate::settings::{Readers, Settings, replace_file};
-use crate::systemd::{Systemd, absolute, login};
+use crate::systemd::{Sandbox, Systemd, absolute, login};
 use crate::times::{now_ms, show_ms};
 use crate::{agree, passphrase, upgrade};
 
@@ -60,6 +60,9 @@ enum Verb {
         /// Make it a service of this user, also as root
         #[arg(long)]
         user: bool,
+        /// Run it as root without a sandbox, for a program that needs that
+        #[arg(long, conflicts_with = "user")]
+        no_sandbox: bool,
         /// Do not ask
         #[arg(long)]
         yes: bool,
@@ -131,8 +134,11 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     ]);
     let name = format!("notify-{:.8}", hex::encode(sha256(which.to_string().as_bytes())));
     let path = settings.user_file.with_file_name(format!("{name}.json"));
-    if let Some(Verb::Install { user, yes, .. }) = notify.verb {
-        return install(&client, &receiver, (&name, &path), (user, yes), settings).await;
+    if let Some(Verb::Install {
+        user, no_sandbox, yes, ..
+    }) = notify.verb
+    {
+        return install(&client, &receiver, (&name, &path), (user, no_sandbox, yes), settings).await;
     }
     let mut kept = match std::fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
@@ -163,8 +169,8 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
                 news.changed(LOOK_EVERY).await;
                 sleep(PATIENCE).await;
             }
-            Err(error) => {
-                pause = (2 * pause).clamp(Duration::from_secs(1), PAUSE_MAX);
+            Err(Undelivered { error, retry_after, .. }) => {
+                pause = (2 * pause).clamp(Duration::from_secs(1), PAUSE_MAX).max(retry_after);
                 say(&format!(
                     "warning: {}; again in {} s",
                     printable(&error.in_one_line()),
@@ -182,13 +188,25 @@ async fn catch_up(
     receiver: &Receiver,
     follower: &mut Follower,
     (kept, path): (&mut Kept, &Path),
-) -> Result<(), Error> {
+) -> Result<(), Undelivered> {
     let mut more = true;
     while more || !kept.unsent.is_empty() {
         if let Some(event) = kept.unsent.front() {
-            receiver.send(client, event).await?;
-            say(&format!("sent: {}", event.text));
+            let pause = match receiver.send(client, event).await {
+                // If the receiver rejects the notice too, the fault is not in this message, and it is kept.
+                Err(failure) if failure.is_rejected => {
+                    say(&format!("warning: {}: {}", failure.error.message, event.text));
+                    sleep(Duration::from_secs(1)).await;
+                    let notice = event.notice();
+                    let pause = receiver.send(client, &notice).await?;
+                    say(&format!("sent: {}", notice.text));
+                    pause
+                }
+                sent => sent.inspect(|_| say(&format!("sent: {}", event.text)))?,
+            };
             kept.unsent.pop_front();
+            kept.save(path)?;
+            sleep(pause).await;
         } else {
             let turn = follower.turn(&client.roster().indices(), PATIENCE).await?;
             for (node, error) in &turn.failed {
@@ -201,18 +219,18 @@ async fn catch_up(
             );
             kept.cursor.clone_from(&follower.cursor);
             more = turn.more;
+            kept.save(path)?;
         }
-        kept.save(path)?;
     }
     let name = "symbolon_notify_last_success_timestamp_seconds";
     let text = format!(
         "# HELP {name} When all events were last delivered.\n# TYPE {name} gauge\n{name} {}\n",
         now_ms()? / 1000
     );
-    receiver
-        .metrics
-        .iter()
-        .try_for_each(|metrics| replace_file(metrics, text.as_bytes(), Readers::All))
+    if let Some(metrics) = &receiver.metrics {
+        replace_file(metrics, text.as_bytes(), Readers::All)?;
+    }
+    Ok(())
 }
 
 impl Receiver {
@@ -235,10 +253,17 @@ impl Receiver {
         })
     }
 
-    async fn send(&self, client: &Client, event: &Event) -> Result<(), Error> {
-        if let Some(webhook) = self.webhook(client).await? {
-            webhook.send(event).await?;
-        }
+    /// Delivers an event, and returns the pause that the receiver needs before the next one.
+    async fn send(&self, client: &Client, event: &Event) -> Result<Duration, Undelivered> {
+        let Some(webhook) = self.webhook(client).await? else {
+            self.run_program(event).await?;
+            return Ok(Duration::ZERO);
+        };
+        webhook.send(event).await?;
+        Ok(webhook.interval())
+    }
+
+    async fn run_program(&self, event: &Event) -> Result<(), Error> {
         let Some(program) = &self.run else { return Ok(()) };
         let running = async {
             let mut child = tokio::process::Command::new(program)
@@ -260,11 +285,52 @@ impl Receiver {
     }
 }
 
+/// Returns where a sandboxed service has the file `kept`.
+fn place_in(sandbox: &Sandbox, kept: &Path) -> PathBuf {
+    sandbox
+        .state_folder()
+        .join("symbolon")
+        .join(kept.file_name().unwrap_or_default())
+}
+
+/// Takes over the place and the unsent events of a service that has run in a sandbox since.
+fn move_back(sandboxed: &Path, kept: &Path) -> Result<(), Error> {
+    let written = |path: &Path| {
+        path.symlink_metadata()
+            .ok()
+            .filter(|about| about.is_file())?
+            .modified()
+            .ok()
+    };
+    if written(sandboxed) <= written(kept) {
+        return Ok(());
+    }
+    let place = std::fs::read(sandboxed).map_err(|error| file(sandboxed, &error))?;
+    replace_file(kept, &place, Readers::Owner)
+}
+
+/// Moves the service's files into its own folder. Returns where it keeps its place, and where it writes its metrics.
+fn move_into(sandbox: &Sandbox, kept: &Path, metrics: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>), Error> {
+    let folder = sandbox.state_folder();
+    let own = place_in(sandbox, kept);
+    // systemd gives a folder of root, with all in it, to the service's user.
+    if kept.exists() && !folder.exists() {
+        let place = std::fs::read(kept).map_err(|error| file(kept, &error))?;
+        replace_file(&own, &place, Readers::Owner)?;
+    }
+    let Some(metrics) = metrics else { return Ok((own, None)) };
+    let (target, link) = (folder.join("metrics.prom"), metrics.with_extension("new-link"));
+    std::os::unix::fs::symlink(&target, &link)
+        .and_then(|()| std::fs::rename(&link, metrics))
+        .map_err(|error| file(metrics, &error))?;
+    Ok((own, Some(target)))
+}
+
 async fn install(
     client: &Client,
     receiver: &Receiver,
     (name, kept): (&str, &Path),
-    (user, yes): (bool, bool),
+    (user, no_sandbox, yes): (bool, bool, bool),
     settings: &Settings,
 ) -> Result<u8, Error> {
     let (systemd, unit) = (Systemd::new(user)?, format!("symbolon-{name}.service"));
@@ -282,6 +348,15 @@ async fn install(
             systemd.path(&unit).display()
         ))?;
     }
+    let sandbox = Sandbox {
+        user: "symbolon-notify",
+        state: format!("symbolon-{name}"),
+        identity: settings.identity.clone(),
+        programs: Vec::from_iter(receiver.run.clone()),
+        ..Sandbox::default()
+    };
+    let sandbox_place = place_in(&sandbox, kept);
+    let sandbox = systemd.confine(&unit, sandbox, no_sandbox)?;
     let hello = Event {
         id: hex::encode(rand::random::<[u8; 8]>()),
         kind: Kind::Change,
@@ -292,13 +367,23 @@ async fn install(
         purpose: String::new(),
         text: "Symbolon will tell here of missing approvals, alerts and operators' changes".to_owned(),
     };
-    receiver.send(client, &hello).await?;
-    // The service keeps its place beside this file.
-    if !settings.user_file.exists() {
+    receiver.send(client, &hello).await.map_err(|failure| failure.error)?;
+    let (kept, metrics) = match &sandbox {
+        Some(sandbox) => move_into(sandbox, kept, receiver.metrics.as_deref())?,
+        None => {
+            if !systemd.is_of_user {
+                move_back(&sandbox_place, kept)?;
+            }
+            (kept.to_owned(), receiver.metrics.clone())
+        }
+    };
+    // Without a sandbox, the service keeps its place beside this file.
+    let config = Some(&settings.user_file).filter(|_| sandbox.is_none());
+    if config.is_some_and(|config| !config.exists()) {
         replace_file(&settings.user_file, b"", Readers::Owner)?;
     }
     let mut words = vec!["notify".to_owned()];
-    words.extend(login(settings)?);
+    words.extend(login(settings, sandbox.as_ref())?);
     for (option, text) in [
         ("--to", &receiver.to),
         ("--format", &receiver.format),
@@ -308,8 +393,8 @@ async fn install(
     }
     for (option, path) in [
         ("--run", receiver.run.as_ref()),
-        ("--metrics", receiver.metrics.as_ref()),
-        ("--config", Some(&settings.user_file)),
+        ("--metrics", metrics.as_ref()),
+        ("--config", config),
     ] {
         words.extend(
             path.map(|path| absolute(path))
@@ -333,7 +418,7 @@ async fn install(
     systemd
         .start(
             &unit,
-            "Tell people of missing approvals, alerts and changes",
+            ("Tell people of missing approvals, alerts and changes", sandbox.as_ref()),
             &words,
             works,
         )

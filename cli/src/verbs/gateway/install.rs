@@ -1,6 +1,7 @@
 //! `gateway install`: joins, writes a unit, starts it, and waits until programs would reach it.
 
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -11,15 +12,15 @@ use symbolon_gateway::roles::Contact;
 use super::rights::GATEWAYS;
 use super::{Place, listen};
 use crate::agree;
-use crate::failure::{Error, usage};
+use crate::failure::{self, Error, usage};
 use crate::output::say;
 use crate::progress::while_waiting;
 use crate::session::{endpoint, identity};
 use crate::settings::Settings;
-use crate::systemd::{Systemd, absolute};
+use crate::systemd::{Sandbox, Systemd, absolute, identity_word};
 use crate::text::shell_words;
 use crate::verbs::join;
-use crate::verbs::rotation::TIMER;
+use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, programs};
 
 const UNIT: &str = "symbolon-gateway.service";
 
@@ -30,6 +31,9 @@ pub(super) struct Install {
     /// Make it a service of this user, also as root
     #[arg(long)]
     user: bool,
+    /// Run it as root without a sandbox, for rotation programs that need that
+    #[arg(long, conflicts_with = "user")]
+    no_sandbox: bool,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -66,6 +70,30 @@ fn who(settings: &Settings) -> Result<(Endpoint, Who), Error> {
             false => (cluster, Who::Invited(Box::new(invitation))),
         },
     )
+}
+
+/// Returns what the gateway needs in a sandbox.
+fn sandbox(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, Error> {
+    let folders = programs(settings).folders;
+    let own = folders.first().map(|folder| absolute(folder)).transpose()?;
+    Ok(Sandbox {
+        user: "symbolon-gateway",
+        state: "symbolon-gateway".to_owned(),
+        identity: Some(identity.to_owned()),
+        environment: Vec::from_iter(own.map(|folder| (PROGRAMS_VARIABLE, folder))),
+        programs: folders,
+        has_low_port: port < 1024,
+    })
+}
+
+/// Creates the folder for the user's programs. A sandboxed service sees later programs only if it was there at its start.
+fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
+    let Some(folder) = sandbox.programs.first().filter(|folder| !folder.exists()) else {
+        return Ok(());
+    };
+    std::fs::create_dir_all(folder)
+        .and_then(|()| std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)))
+        .map_err(|error| failure::file(folder, &error))
 }
 
 pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, Error> {
@@ -109,14 +137,16 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
         ));
         return Ok(crate::DONE);
     }
+    let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, asked.no_sandbox)?;
+    sandbox.iter().try_for_each(create_programs_folder)?;
     let mut words = vec![
         "--identity".to_owned(),
-        absolute(&file)?,
+        identity_word(&file, sandbox.as_ref())?,
         "--endpoint".to_owned(),
         cluster.to_string(),
     ];
     // Programs that change secrets lie beside it.
-    if settings.user_file.exists() {
+    if settings.user_file.exists() && sandbox.is_none() {
         words.extend(["--config".to_owned(), absolute(&settings.user_file)?]);
     }
     words.extend(verb);
@@ -130,7 +160,11 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
         }
     };
     let about = "Make database accounts for one run, and change passwords that are due";
-    let served = while_waiting("starting", systemd.start(UNIT, about, &words, answers)).await?;
+    let served = while_waiting(
+        "starting",
+        systemd.start(UNIT, (about, sandbox.as_ref()), &words, answers),
+    )
+    .await?;
     let served = if served.is_empty() {
         "no database".to_owned()
     } else {

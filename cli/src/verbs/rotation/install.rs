@@ -8,11 +8,12 @@ use crate::output::say;
 use crate::settings::Settings;
 use crate::systemd::{Systemd, absolute, login, service};
 
+const SERVICE: &str = "symbolon-rotation.service";
 const ABOUT: &str = "Change passwords that are due";
 
 /// Writes the units for this user, or for the machine if that is root.
 pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8, Error> {
-    let mut words = login(settings)?;
+    let mut words = login(settings, None)?;
     words.extend(["rotation", "run"].map(str::to_owned));
     if let Some(metrics) = metrics {
         words.extend(["--metrics".to_owned(), absolute(metrics)?]);
@@ -23,10 +24,8 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
          [Install]\nWantedBy=timers.target\n"
     );
     let systemd = Systemd::new(false)?;
-    for (unit, text) in [
-        ("symbolon-rotation.service", service(ABOUT, "Type=oneshot", &words)?),
-        (TIMER, timer),
-    ] {
+    let first_lines = format!("Type=oneshot\n{}", systemd.pass_on_proxy(SERVICE)?);
+    for (unit, text) in [(SERVICE, service(ABOUT, &first_lines, &words)?), (TIMER, timer)] {
         systemd.write(unit, &text)?;
         say(&format!("wrote {}", systemd.path(unit).display()));
     }

@@ -222,11 +222,15 @@ async fn logins(cluster: &Cluster) -> Result<Vec<Taken>, Error> {
     Ok(found)
 }
 
+/// Names the folder with a user's programs for a service that runs as another user.
+pub(super) const PROGRAMS_VARIABLE: &str = "SYMBOLON_ROTATION_PROGRAMS";
+
 /// Where this machine keeps programs that change secrets: beside the configuration files.
 pub(super) fn programs(settings: &Settings) -> Programs {
-    let files = [&settings.user_file, &PathBuf::from("/etc/symbolon/config.toml")];
+    let own = std::env::var_os(PROGRAMS_VARIABLE)
+        .map_or_else(|| settings.user_file.with_file_name("rotation"), PathBuf::from);
     Programs {
-        folders: files.iter().map(|file| file.with_file_name("rotation")).collect(),
+        folders: vec![own, PathBuf::from("/etc/symbolon/rotation")],
         ..Programs::default()
     }
 }

@@ -1,5 +1,7 @@
 //! Units of systemd that run this program.
 
+mod sandbox;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -8,6 +10,13 @@ use rustix::process::geteuid;
 use crate::failure::{Error, file, local};
 use crate::output::say;
 use crate::settings::{Readers, Settings, replace_file};
+
+pub(crate) use sandbox::Sandbox;
+
+/// Variables that name the certificates which this user trusts.
+const CERTIFICATE_VARIABLES: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
+/// Variables that name the company's proxy. They count in lower case too.
+const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
 
 /// The systemd of this machine, or of this user.
 pub(crate) struct Systemd {
@@ -63,18 +72,68 @@ impl Systemd {
         replace_file(&self.path(unit), text.as_bytes(), Readers::All)
     }
 
+    /// Returns the sandbox if the unit is to have one, after preparing for it. A user's services have none.
+    pub(crate) fn confine(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
+        if self.is_of_user || no_sandbox {
+            return Ok(None);
+        }
+        let path = self.path(unit);
+        let runs_as_root = std::fs::read_to_string(&path).is_ok_and(|text| !text.contains("\nUser="));
+        if let Some(program) = sandbox.program_files().first().filter(|_| runs_as_root) {
+            say(&format!(
+                "warning: {unit} keeps running as root, without a sandbox, because {} may need that. If it does not: \
+                 remove {}, and run this command again",
+                program.display(),
+                path.display()
+            ));
+            return Ok(None);
+        }
+        sandbox.prepare()?;
+        Ok(Some(sandbox))
+    }
+
+    /// Gives a unit this process's proxy settings, and returns the line that loads them. They may hold a password, so they
+    /// get a file of their own. Without such settings, the unit keeps those that it has.
+    pub(crate) fn pass_on_proxy(&self, unit: &str) -> Result<String, Error> {
+        let names = PROXY_VARIABLES
+            .iter()
+            .flat_map(|name| [(*name).to_owned(), name.to_lowercase()]);
+        let line = |name: String| {
+            let value = std::env::var(&name).ok()?;
+            let escaped = ['\\', '"', '$', '`']
+                .iter()
+                .fold(value, |value, sign| value.replace(*sign, &format!("\\{sign}")));
+            Some(format!("{name}=\"{escaped}\"\n"))
+        };
+        let (lines, path): (String, _) = (names.filter_map(line).collect(), self.path(&format!("{unit}.env")));
+        if !lines.is_empty() {
+            replace_file(&path, lines.as_bytes(), Readers::Owner)?;
+        }
+        Ok(match path.exists() {
+            true => format!("EnvironmentFile={}\n", absolute(&path)?.replace('%', "%%")),
+            false => String::new(),
+        })
+    }
+
     /// Runs this program with these words, now and after each boot. If `works` fails then, the unit is as it was before.
     pub(crate) async fn start<T>(
         &self,
         unit: &str,
-        about: &str,
+        (about, sandbox): (&str, Option<&Sandbox>),
         words: &[String],
         works: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let path = self.path(unit);
         let before = std::fs::read_to_string(&path).ok();
         let target = if self.is_of_user { "default" } else { "multi-user" };
-        let service = service(about, "Restart=always\nRestartSec=5s", words)?;
+        let proxy_file = self.path(&format!("{unit}.env"));
+        let proxy_before = std::fs::read(&proxy_file).ok();
+        let confinement = sandbox.map(Sandbox::settings).transpose()?.unwrap_or_default();
+        let settings = format!(
+            "Restart=always\nRestartSec=5s\n{confinement}{}",
+            self.pass_on_proxy(unit)?
+        );
+        let service = service(about, &settings, words)?;
         let run = |text: &str| {
             self.write(unit, text)?;
             [&["daemon-reload"][..], &["enable", unit], &["restart", unit]]
@@ -89,12 +148,19 @@ impl Systemd {
             say("note: a user's service runs only while that user is logged in, until: loginctl enable-linger");
         }
         done.map_err(|error| {
-            let undone = match before {
+            let proxy_undone = match proxy_before {
+                Some(before) => replace_file(&proxy_file, &before, Readers::Owner),
+                None if proxy_file.exists() => {
+                    std::fs::remove_file(&proxy_file).map_err(|error| file(&proxy_file, &error))
+                }
+                None => Ok(()),
+            };
+            let undone = proxy_undone.and(match before {
                 Some(before) => run(&before),
                 None => self
                     .ask(&["disable", "--now", unit])
                     .and(std::fs::remove_file(&path).map_err(|error| file(&path, &error))),
-            };
+            });
             let log = self.command().replace("systemctl", "journalctl");
             error
                 .because(undone.map_or_else(
@@ -106,32 +172,44 @@ impl Systemd {
     }
 }
 
-/// A service that runs this program with these words; `how` are its first settings.
-pub(crate) fn service(about: &str, how: &str, words: &[String]) -> Result<String, Error> {
-    let program = std::env::current_exe().map_err(|error| local(format!("this program's path: {error}")))?;
-    let program = program.display().to_string();
+fn this_program() -> Result<PathBuf, Error> {
+    std::env::current_exe().map_err(|error| local(format!("this program's path: {error}")))
+}
+
+/// A service that runs this program with these words; `settings` are its first lines.
+pub(crate) fn service(about: &str, settings: &str, words: &[String]) -> Result<String, Error> {
+    let program = this_program()?.display().to_string();
     let words: Vec<String> = std::iter::once(&program)
         .chain(words)
-        .map(|word| quoted(word))
+        .map(|word| match word.as_str() {
+            // systemd replaces the variable in it.
+            sandbox::IDENTITY => setting_word(word),
+            word => quoted(word),
+        })
         .collect();
     Ok(format!(
         "[Unit]\nDescription={about}\nWants=network-online.target\nAfter=network-online.target\n\n\
-         [Service]\n{how}\n{}ExecStart={}\n",
+         [Service]\n{settings}{}ExecStart={}\n",
         environment()?,
         words.join(" ")
     ))
 }
 
 /// The words with which a unit logs in as this command does.
-pub(crate) fn login(settings: &Settings) -> Result<Vec<String>, Error> {
+pub(crate) fn login(settings: &Settings, sandbox: Option<&Sandbox>) -> Result<Vec<String>, Error> {
     let mut words = Vec::new();
     if let Some(identity) = &settings.identity {
-        words.extend(["--identity".to_owned(), absolute(identity)?]);
+        words.extend(["--identity".to_owned(), identity_word(identity, sandbox)?]);
     }
     if let Some(endpoint) = &settings.endpoint {
         words.extend(["--endpoint".to_owned(), endpoint.trim().to_owned()]);
     }
     Ok(words)
+}
+
+/// Returns where a unit finds this identity file.
+pub(crate) fn identity_word(identity: &Path, sandbox: Option<&Sandbox>) -> Result<String, Error> {
+    sandbox.map_or_else(|| absolute(identity), |_| Ok(sandbox::IDENTITY.to_owned()))
 }
 
 /// A path as a word of a unit, which runs in another folder.
@@ -143,15 +221,19 @@ pub(crate) fn absolute(path: &Path) -> Result<String, Error> {
 /// The certificates that this user trusts, for databases with an authority of their own.
 fn environment() -> Result<String, Error> {
     let mut lines = String::new();
-    for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
+    for name in CERTIFICATE_VARIABLES {
         if let Some(path) = std::env::var_os(name) {
             let path = std::path::absolute(&path).map_err(|error| file(Path::new(&path), &error))?;
-            // `$` is no sign there.
-            let word = quoted(&format!("{name}={}", path.display())).replace("$$", "$");
+            let word = setting_word(&format!("{name}={}", path.display()));
             lines.push_str(&format!("Environment={word}\n"));
         }
     }
     Ok(lines)
+}
+
+/// As systemd reads a word of other settings, where `$` has no meaning.
+fn setting_word(word: &str) -> String {
+    quoted(word).replace("$$", "$")
 }
 
 /// As systemd reads a word of `ExecStart`.

@@ -1,0 +1,192 @@
+//! Runs a service of the machine as a user of its own, with the restrictions that a node has.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::unistd::User;
+
+use super::{CERTIFICATE_VARIABLES, absolute, setting_word, this_program};
+use crate::failure::{Error, file, local, usage};
+
+/// Those of `deploy/symbolon-node.service`, without the two that break users' programs: `MemoryDenyWriteExecute` (Node.js,
+/// Java) and `ProcSubset`. Home folders are empty rather than locked, so that single files can be bound into them.
+const RESTRICTIONS: &str = "\
+LimitCORE=0
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=tmpfs
+ProtectClock=yes
+ProtectHostname=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+ProtectControlGroups=yes
+ProtectProc=invisible
+PrivateTmp=yes
+PrivateIPC=yes
+PrivateDevices=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+RemoveIPC=yes
+LockPersonality=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service
+SystemCallErrorNumber=EPERM
+";
+
+/// The word of `ExecStart` for the service's copy of its identity file.
+pub(super) const IDENTITY: &str = "${CREDENTIALS_DIRECTORY}/identity";
+
+/// What a sandboxed service needs.
+#[derive(Debug, Default)]
+pub(crate) struct Sandbox {
+    /// The system user, which is created if it is missing.
+    pub(crate) user: &'static str,
+    /// The name of its folder in `/var/lib`, the only one that it can write to.
+    pub(crate) state: String,
+    /// The identity file. It stays where it is, and systemd gives the service a copy.
+    pub(crate) identity: Option<PathBuf>,
+    /// The user's programs, or folders with them, which the service runs.
+    pub(crate) programs: Vec<PathBuf>,
+    /// Further variables.
+    pub(crate) environment: Vec<(&'static str, String)>,
+    /// Whether it listens on a port below 1024.
+    pub(crate) has_low_port: bool,
+}
+
+impl Sandbox {
+    /// Returns the service's own folder.
+    pub(crate) fn state_folder(&self) -> PathBuf {
+        Path::new("/var/lib").join(&self.state)
+    }
+
+    /// Returns the programs that exist now.
+    pub(super) fn program_files(&self) -> Vec<PathBuf> {
+        let files = |path: &PathBuf| match path.read_dir() {
+            Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+            Err(_) => vec![path.clone()],
+        };
+        let is_program = |path: &PathBuf| path.is_file() && mode(path) & 0o111 != 0;
+        self.programs.iter().flat_map(files).filter(is_program).collect()
+    }
+
+    /// Checks that the service's user could run the programs, and creates that user.
+    pub(super) fn prepare(&self) -> Result<(), Error> {
+        let mut needed = self.program_files();
+        needed.extend(self.programs.iter().filter(|path| path.is_dir()).cloned());
+        if let Some(private) = needed.iter().find(|path| mode(path) & 0o005 != 0o005) {
+            let message = format!(
+                "the service runs as {}, who could not use {}",
+                self.user,
+                private.display()
+            );
+            return Err(usage(message).next(format!(
+                "chmod o+rx {}; or, for programs that need root, add --no-sandbox",
+                private.display()
+            )));
+        }
+        if User::from_name(self.user).is_ok_and(|user| user.is_some()) {
+            return Ok(());
+        }
+        let options = [
+            "--system",
+            "--user-group",
+            "--no-create-home",
+            "--shell=/usr/sbin/nologin",
+        ];
+        let reason = match Command::new("useradd").args(options).arg(self.user).output() {
+            Ok(output) if output.status.success() => return Ok(()),
+            Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+            Err(error) => format!("useradd: {error}"),
+        };
+        Err(local(format!("the user {} cannot be created", self.user))
+            .because(reason)
+            .next("create this system user, and run the same command again"))
+    }
+
+    /// Returns the settings for the section `[Service]`.
+    pub(super) fn settings(&self) -> Result<String, Error> {
+        let (user, state) = (self.user, &self.state);
+        let capabilities = if self.has_low_port { "CAP_NET_BIND_SERVICE" } else { "" };
+        let mut lines = format!(
+            "User={user}\nStateDirectory={state}\nStateDirectoryMode=0711\n\
+             CapabilityBoundingSet={capabilities}\nAmbientCapabilities={capabilities}\n{RESTRICTIONS}"
+        );
+        if let Some(identity) = &self.identity {
+            lines += &format!("LoadCredential=identity:{}\n", absolute(identity)?.replace('%', "%%"));
+        }
+        let folder = self.state_folder().display().to_string();
+        let own = [("HOME", folder.clone()), ("XDG_CONFIG_HOME", folder)];
+        for (name, value) in own.iter().chain(&self.environment) {
+            lines += &format!("Environment={}\n", setting_word(&format!("{name}={value}")));
+        }
+        let certificates = CERTIFICATE_VARIABLES
+            .into_iter()
+            .filter_map(std::env::var_os)
+            .map(PathBuf::from);
+        for path in self
+            .programs
+            .iter()
+            .cloned()
+            .chain(certificates)
+            .chain([this_program()?])
+        {
+            let path = std::path::absolute(&path).map_err(|error| file(&path, &error))?;
+            if ["/home", "/root", "/run/user", "/tmp", "/var/tmp"]
+                .iter()
+                .any(|hidden| path.starts_with(hidden))
+            {
+                lines += &format!("BindReadOnlyPaths={}\n", setting_word(&format!("-{}", path.display())));
+            }
+        }
+        Ok(lines)
+    }
+}
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().map_or(0, |metadata| metadata.permissions().mode())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn systemd_rates_a_sandboxed_service_below_3() {
+        let sandbox = Sandbox {
+            user: "symbolon-gateway",
+            state: "symbolon-gateway".to_owned(),
+            identity: Some("/tmp/my 100%.identity".into()),
+            programs: vec!["/tmp/rotation".into()],
+            has_low_port: true,
+            ..Sandbox::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let unit = folder.path().join("symbolon-gateway.service");
+        let text = super::super::service("Test", &sandbox.settings().unwrap(), &[IDENTITY.to_owned()]).unwrap();
+        assert!(text.contains(r#" "${CREDENTIALS_DIRECTORY}/identity""#), "{text}");
+        std::fs::write(&unit, text).unwrap();
+        let arguments = ["security", "--offline=true", "--threshold=29"];
+        let Ok(output) = Command::new("systemd-analyze").args(arguments).arg(&unit).output() else {
+            return println!("skipped: there is no systemd-analyze");
+        };
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    #[test]
+    fn a_program_that_the_user_could_not_run_is_named_before_anything_is_installed() {
+        let program = tempfile::NamedTempFile::new().unwrap();
+        std::fs::set_permissions(program.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
+        let sandbox = Sandbox {
+            user: "root",
+            programs: vec![program.path().to_owned()],
+            ..Sandbox::default()
+        };
+        assert!(sandbox.prepare().unwrap_err().message.contains("could not use"));
+        std::fs::set_permissions(program.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        sandbox.prepare().unwrap();
+    }
+}
