@@ -13,6 +13,8 @@ pub(crate) struct Variable {
     pub(crate) value: Zeroizing<String>,
     /// Whether it holds a `#` without quotes, behind which some libraries read nothing.
     pub(crate) has_sign: bool,
+    /// The first variable that it names with `${NAME}`, and that has no value.
+    pub(crate) unset: Option<String>,
     /// Where its value is in the text, with its quotes.
     pub(crate) at: Range<usize>,
 }
@@ -24,6 +26,7 @@ impl Variable {
             name: name.to_owned(),
             value: Zeroizing::new(value.to_owned()),
             has_sign: false,
+            unset: None,
             at: 0..0,
         }
     }
@@ -68,6 +71,7 @@ pub(crate) fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variab
         if let Some(one) = read.filter(|one| variables.iter().take(given).all(|set| set.name != one.name)) {
             let from = text.len() - rest.len();
             variables.push(Variable {
+                unset: first_unset(one.written(rest), &variables),
                 at: from + one.at.start..from + one.at.end,
                 ..one
             });
@@ -77,6 +81,24 @@ pub(crate) fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variab
         rest = after;
     }
     Ok((variables.split_off(given), proxied))
+}
+
+/// Returns the first name in `${NAME}` that none of the variables above has.
+fn first_unset((quote, written): (&str, &str), above: &[Variable]) -> Option<String> {
+    let is_name = |name: &&str| {
+        name.bytes()
+            .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
+    };
+    let references = written
+        .split("${")
+        .skip(1)
+        .filter(|_| ["", "\""].contains(&quote) && !written.contains("\\$"));
+    let mut names = references
+        .filter_map(|rest| Some(rest.split_once('}')?.0))
+        .filter(is_name);
+    names
+        .find(|name| !name.is_empty() && above.iter().all(|one| one.name != *name))
+        .map(str::to_owned)
 }
 
 /// Reads the variable in the first line, if there is one; also returns where the next line begins.
@@ -103,6 +125,7 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
                 name,
                 value,
                 has_sign,
+                unset: None,
                 at,
             }),
             end,

@@ -1,21 +1,30 @@
 //! A `.env` file whose keys are references: `STRIPE_KEY=symbolon:prod/shop/stripe_key`. Whoever can edit the project could add
 //! one, and code that sends its value away. So each opens its secret only after the user has agreed.
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::{Component, Path, PathBuf};
 
 use symbolon_crypto::enc::sha256;
 
 use crate::agree::answer;
+use crate::consent::Consents;
 use crate::dotenv::Variable;
 use crate::failure::{Error, file, usage};
 use crate::output::{printable, say};
-use crate::settings::{AGREED_REFERENCES, Readers, Settings, replace_file};
+use crate::settings::{AGREED_REFERENCES, Settings};
 
-/// Without this line, each value of the file is a path.
+/// In a file with neither this line nor a reference, each value is a path.
 pub(crate) const MARK: &str = "# symbolon: keys are references";
 pub(crate) const PREFIX: &str = "symbolon:";
+
+/// Begins a reference whose key only the proxy gets: `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
+pub(crate) const PROXY: &str = "proxy:";
+
+/// Returns whether this is a file with references. Tools and people drop comments, so a reference counts like the mark.
+pub(crate) fn has_references(text: &str) -> bool {
+    let parsed = || crate::dotenv::parse_beside(text, Vec::new());
+    is_marked(text) || parsed().is_ok_and(|(variables, _)| variables.iter().any(|one| target(one, text).is_some()))
+}
 
 pub(crate) fn is_marked(text: &str) -> bool {
     text.lines().any(|line| line.trim() == MARK)
@@ -33,8 +42,7 @@ pub(crate) fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> 
 /// The lines `NAME=PATH` that the user has agreed to for one file. They lie beside the configuration.
 pub(crate) struct Agreed {
     of: PathBuf,
-    kept: PathBuf,
-    pub(crate) lines: BTreeSet<String>,
+    pub(crate) consents: Consents,
 }
 
 impl Agreed {
@@ -54,44 +62,40 @@ impl Agreed {
             .user_file
             .with_file_name(AGREED_REFERENCES)
             .join(hex::encode(sha256(whole.as_os_str().as_encoded_bytes())));
-        let text = if kept.exists() {
-            crate::text::read(&kept)?
-        } else {
-            String::new()
-        };
         Ok(Self {
             of: path.to_owned(),
-            kept,
-            lines: text.lines().map(str::to_owned).collect(),
+            consents: Consents::load(kept, settings)?,
         })
     }
 
-    pub(crate) fn add(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
-        self.lines.extend(lines);
-        let text = String::from_iter(self.lines.iter().map(|line| format!("{line}\n")));
-        replace_file(&self.kept, text.as_bytes(), Readers::Owner)
+    /// Notes that this file holds values. If somebody turns it into a file of paths, `run` then asks about those.
+    pub(crate) fn note_values(&mut self) -> Result<(), Error> {
+        match self.consents.is_empty() {
+            true => self.consents.add(vec!["values".to_owned()]),
+            false => Ok(()),
+        }
     }
 
-    /// Succeeds if the user has agreed to all of these before, or does now.
+    /// Succeeds if the user has agreed to all of these for the selected cluster before, or does now.
     pub(crate) fn ask(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
-        let new = Vec::from_iter(lines.into_iter().filter(|line| !self.lines.contains(line)));
+        let new: Vec<String> = lines.into_iter().filter(|line| !self.consents.covers(line)).collect();
         let Some(first) = new.first() else { return Ok(()) };
         let shown = printable(&self.of.to_string_lossy());
         if io::stdin().is_terminal() && io::stderr().is_terminal() {
             say(&format!(
-                "{shown} has new references:\n  {}",
+                "{shown} has references that are new for this cluster:\n  {}",
                 Vec::from_iter(new.iter().map(|line| printable(line))).join("\n  ")
             ));
             if matches!(
                 answer("May this project have these secrets? [y/N]")?.as_str(),
                 "y" | "yes"
             ) {
-                return self.add(new);
+                return self.consents.add(new);
             }
         }
         let option = if first.starts_with("proxy ") { "--" } else { "--env " };
         let error = usage(format!(
-            "{shown} has references that you have not agreed to; no secret was read"
+            "{shown} has references that you have not agreed to for this cluster; no secret was read"
         ));
         Err(new.iter().fold(error, Error::because).next(format!(
             "agree once on a terminal, or give symbolon run {option}{first}, or --env-from FOLDER"

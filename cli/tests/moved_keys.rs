@@ -178,3 +178,81 @@ async fn a_key_that_git_has_had_counts_as_leaked_until_it_has_a_newer_version() 
         "rotation run prod/shop/db --leaked",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_printed_command_gives_a_project_with_several_files_the_same_variables() {
+    let world = World::with_a_bot().await;
+    for (name, text) in [
+        (
+            ".env",
+            "DB_PASSWORD=canary-1\nHOST=db.prod\nURL=${DB_PASSWORD}@${HOST}\nMODEL=none\nVAULT_KEY=op://a/b/c\n",
+        ),
+        (".env.local", "HOST=localhost\n"),
+        (".env.test", "MODEL=openai/gpt\n"),
+        ("next.config.js", ""),
+    ] {
+        fs::write(world.path(name), text).unwrap();
+    }
+    let told = world.ends(0, MOVE);
+    let commands = told
+        .lines()
+        .filter_map(|line| line.find("symbolon run --env-file").map(|at| &line[at..]));
+    let show = |command: &str| {
+        world.ends(
+            0,
+            &command.replace("-- PROGRAM", "--no-mask -- printenv URL MODEL VAULT_KEY"),
+        )
+    };
+    assert_eq!(
+        Vec::from_iter(commands.map(show)),
+        [
+            "canary-1@localhost\nnone\nop://a/b/c\n",
+            "canary-1@db.prod\nopenai/gpt\nop://a/b/c\n"
+        ]
+    );
+    world.says(0, &format!("{RUN} -- true"), ".env.local no longer overrides HOST");
+
+    let rewritten = format!("echo X=prod/shop/db_password >.env.local; {RUN} --env-file .env.local -- env");
+    world.says(2, &rewritten, "not agreed");
+
+    // Without its comment, the file still has references.
+    world.says(
+        2,
+        &format!("sed -i 1d .env; {}", MOVE.replace("--move", "")),
+        "has references",
+    );
+    world.says(0, "symbolon import .env --undo; cat .env", "DB_PASSWORD=canary-1");
+
+    world.says(
+        2,
+        &format!("echo OTHER_KEY=encrypted:BDqDBibm4ws >>.env; {MOVE}"),
+        "encrypted by another tool",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one_cluster() {
+    let (world, other) = tokio::join!(World::with_a_bot(), World::with_a_bot());
+    world.ends(0, &format!("echo OPENAI_API_KEY=canary-of-the-shop >.env; {MOVE}"));
+    other.put("prod/shop/openai_api_key", b"production");
+    let identity = other.cluster.paths().identity("op-1");
+    let context = format!(
+        "[contexts.prod]\nendpoint = {:?}\nidentity = {identity:?}\n",
+        other.cluster.endpoint()
+    );
+    fs::write(world.path(".config/symbolon/config.toml"), context).unwrap();
+    fs::write(world.path(".symbolon.toml"), "context = \"prod\"").unwrap();
+    let unset = "unset SYMBOLON_ENDPOINT SYMBOLON_IDENTITY";
+    world.says(2, &format!("{unset}; {RUN} -- env"), "not agreed to for this cluster");
+    fs::remove_file(world.path(".symbolon.toml")).unwrap();
+
+    world.ends(0, "sed -i s/=symbolon:/=symbolon:proxy:openai=/ .env; . ./.env");
+    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals/type ''");
+    let told = world.ends(0, &format!("{typing} {RUN} -- printenv OPENAI_API_KEY"));
+    assert!(told.contains("sk-") && !told.contains("canary"), "{told}");
+    world.says(
+        0,
+        "symbolon import .env --undo; cat .env",
+        "OPENAI_API_KEY=canary-of-the-shop",
+    );
+}

@@ -51,6 +51,9 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
         Some(folder) => std::path::absolute(folder).map_err(|error| file(folder, &error))?,
         None => default_folder()?,
     };
+    if dev.fresh && Paths::new(&folder).description().is_file() {
+        confirm_deletion(&folder)?;
+    }
     // Do this before anything starts: Ctrl-C must always reach this process, which stops the nodes.
     let mut stop = stop_signals()?;
     let mut cluster = take_up(&folder, dev).await?;
@@ -113,6 +116,22 @@ fn default_folder() -> Result<PathBuf, Error> {
     Ok(base.join("symbolon/dev-cluster"))
 }
 
+/// Asks on a terminal before a cluster is deleted. Scripts go on without a question.
+fn confirm_deletion(folder: &Path) -> Result<(), Error> {
+    use std::io::IsTerminal as _;
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(());
+    }
+    say(&format!(
+        "--fresh deletes all secrets in {}. Keys that import --move or mcp import have taken out of files have no other copy",
+        folder.display()
+    ));
+    match crate::agree::answer("Delete them? [y/N]")?.as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(usage("nothing was deleted").next("leave out --fresh; symbolon import FILE --undo puts keys back")),
+    }
+}
+
 async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     let exists = Paths::new(folder).description().is_file();
     if exists && !dev.fresh {
@@ -141,7 +160,7 @@ async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     } else {
         say(
             "note: SoftHSM is not installed, so the nodes' keys lie in files\n  next     \
-             apt-get install softhsm2, then symbolon dev --fresh   (gives each node a PKCS#11 token)",
+             apt-get install softhsm2, then symbolon dev --dir NEW-FOLDER   (a new cluster, with PKCS#11 tokens)",
         );
         TokenKind::Software
     };

@@ -88,7 +88,14 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
         (None, Some(fields)) => (fields, None),
         (None, None) => (top, None),
     };
-    let fields = fields.0.into_iter().map(|(name, value)| (name, plain(value)));
+    let (null, fields): (Vec<_>, Vec<_>) = fields.0.into_iter().partition(|(_, value)| value.get() == "null");
+    for (name, _) in null {
+        crate::output::say(&format!(
+            "warning: {} is null, and is left out",
+            crate::output::printable(&name)
+        ));
+    }
+    let fields = fields.into_iter().map(|(name, value)| (name, plain(value)));
     let custom = metadata
         .as_ref()
         .and_then(|metadata| metadata.object("custom_metadata"));
@@ -118,6 +125,14 @@ mod tests {
     fn fields(text: &str) -> Vec<(String, String)> {
         let fields = read(text).unwrap().fields.into_iter();
         fields.map(|(name, value)| (name, value.to_string())).collect()
+    }
+
+    #[test]
+    fn null_is_no_value() {
+        assert_eq!(
+            fields(r#"{"a": null, "b": "null"}"#),
+            [("b".to_owned(), "null".to_owned())]
+        );
     }
 
     #[test]

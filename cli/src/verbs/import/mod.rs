@@ -5,7 +5,9 @@ mod access;
 mod cluster;
 mod env_text;
 pub(crate) mod json;
+mod loaders;
 pub(super) mod moving;
+mod other_files;
 mod source;
 
 use std::path::PathBuf;

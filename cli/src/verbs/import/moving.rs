@@ -10,12 +10,13 @@ use symbolon_wire::Code;
 use zeroize::Zeroizing;
 
 use super::env_text::EnvText;
-use super::{Change, Import, Item, check, compare, write};
+use super::loaders::Project;
+use super::{Change, Import, Item, check, compare, other_files, write};
 use crate::dotenv::{self, Variable};
 use crate::failure::{Error, local, usage};
 use crate::output::{Record, counted, printable, say, say_next};
 use crate::progress::while_waiting;
-use crate::references::{Agreed, MARK, PREFIX, is_marked, target};
+use crate::references::{Agreed, MARK, PREFIX, has_references, is_marked, target};
 use crate::session::{connect_for_long, secret_path};
 use crate::settings::{Settings, dev_folder};
 use crate::text::shell_word;
@@ -25,6 +26,19 @@ use crate::{agree, names};
 
 /// An entry in a secret's metadata: others could have seen this version.
 pub(in crate::verbs) const LEAKED: &str = "leaked";
+/// How references to other secret stores begin. The tool of that store replaces them in the environment.
+const OTHER_STORES: [&str; 8] = [
+    "op://",
+    "vault:",
+    "ref+",
+    "arn:",
+    "sm://",
+    "bws://",
+    "keeper://",
+    "@Microsoft.KeyVault(",
+];
+/// How values begin that dotenvx and SOPS have encrypted.
+const ENCRYPTED: [&str; 2] = ["encrypted:", "ENC["];
 /// Shorter values are in any history by chance.
 const TELLING_BYTES: usize = 16;
 
@@ -61,7 +75,7 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     let changes = while_waiting("comparing", compare(&client, &items)).await?;
     let mut rows = Vec::new();
     for (((one, item), change), line) in pairs().zip(&changes).zip(&lines) {
-        if matches!(change, Change::Changed { .. }) && !agreed.lines.contains(line) {
+        if matches!(change, Change::Changed { .. }) && !agreed.consents.covers(line) {
             return Err(Error::new(
                 Code::Conflict,
                 format!(
@@ -89,6 +103,18 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     }
     if settings.identity.as_deref().and_then(dev_folder).is_some() {
         say("warning: this is the cluster of symbolon dev: use --undo before you delete it, or the keys are gone");
+    }
+    let project = Project::read(
+        given
+            .parent()
+            .filter(|folder| folder.is_dir())
+            .unwrap_or(FilePath::new(".")),
+    );
+    let name = given.file_name().unwrap_or_default().to_string_lossy();
+    let orders = project.orders(&name);
+    let unmarked = other_files::check(&client, given, &orders).await?;
+    for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(one, _)| one.name.as_str()))) {
+        say(&format!("warning: {}", printable(&warning)));
     }
     if !import.yes {
         agree::to(&format!("Move {} out of {shown}?", counted(keys.len(), "key", "keys")))?;
@@ -124,7 +150,11 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     );
     bindings::of_text(&text, given)?;
     same_variables(&file.text, &text, stored)?;
-    agreed.add(lines)?;
+    agreed.consents.add(lines)?;
+    for other in unmarked {
+        other.write(&other.with(&format!("{MARK}{}", other.line_end()), &[]))?;
+    }
+    other_files::note_values(given, &orders, settings)?;
     file.write(&text)?;
 
     say(&format!(
@@ -132,7 +162,7 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
         counted(keys.len(), "key", "keys")
     ));
     tell_of_those_left(&text, &forms);
-    next.push(format!("symbolon run --env-file {shown} -- PROGRAM"));
+    next.extend(other_files::commands(given, &orders));
     say_next(&next);
     Ok(())
 }
@@ -164,6 +194,21 @@ fn keys<'a>(
         .iter()
         .filter(|one| !one.written(&file.text).1.starts_with(PREFIX))
     {
+        if ENCRYPTED.iter().any(|prefix| one.value.starts_with(prefix)) {
+            return Err(usage(format!(
+                "{} is encrypted by another tool; nothing was changed",
+                one.name
+            ))
+            .because("behind symbolon run, the program would get the encrypted text")
+            .next("decrypt the file first (dotenvx decrypt, sops decrypt --in-place)"));
+        }
+        if OTHER_STORES.iter().any(|prefix| one.value.starts_with(prefix)) {
+            say(&format!(
+                "note: {} refers to another store, and stays; start that store's tool within symbolon run",
+                one.name
+            ));
+            continue;
+        }
         let found = found.iter().find(|key| one.at.contains(&key.at.start));
         let is_key = match one.written(&file.text) {
             // A line that only puts other variables together stays, and follows their changes.
@@ -174,6 +219,13 @@ fn keys<'a>(
         file.check_meaning(one, moves)?;
         if let Some(remark) = file.remark(one, moves) {
             say(&format!("note: {} {remark}", one.name));
+        }
+        if let Some(unset) = one.unset.as_ref().filter(|name| std::env::var_os(name).is_none()) {
+            say(&format!(
+                "warning: while {unset} is not set, {} keeps ${{{unset}}} behind symbolon run. python-dotenv, Compose and \
+                 shells put nothing there: for that, write ${{{unset}:-}}",
+                one.name
+            ));
         }
         if moves && count(&one.name) > 1 {
             return Err(
@@ -249,8 +301,9 @@ fn same_variables(with_values: &str, with_references: &str, secrets: Vec<Variabl
 
 pub(super) async fn undo(given: &FilePath, settings: &Settings) -> Result<(), Error> {
     let (file, shown) = (EnvText::read(given)?, printable(&given.to_string_lossy()));
-    let references = if is_marked(&file.text) {
-        bindings::of_text(&file.text, given)?.variables
+    let references = if has_references(&file.text) {
+        let named = bindings::of_text(&file.text, given)?;
+        [named.variables, named.proxied].concat()
     } else {
         Vec::new()
     };
@@ -281,7 +334,9 @@ pub(super) async fn undo(given: &FilePath, settings: &Settings) -> Result<(), Er
             ))
         })
         .collect();
-    let text = file.with("", &changes);
+    // With the mark, the same `run` goes on working.
+    let mark = format!("{MARK}{}", file.line_end());
+    let text = file.with(if is_marked(&file.text) { "" } else { &mark }, &changes);
     same_variables(&text, &file.text, secrets)?;
     file.write(&text)?;
     say(&format!(

@@ -11,7 +11,7 @@ use crate::dotenv;
 use crate::failure::{Error, file, usage};
 use crate::names;
 use crate::output::say;
-use crate::references::{is_marked, target};
+use crate::references::target;
 use crate::session::secret_path;
 use crate::text;
 use crate::times::parse_expiry;
@@ -41,7 +41,7 @@ pub(crate) enum Letters {
 pub(crate) fn of_text(text: &str, folder: &Path, letters: Letters) -> Result<Vec<Item>, Error> {
     if !text.trim_start().starts_with(['{', '[']) {
         let variables = dotenv::parse(text)?;
-        if is_marked(text) && variables.iter().any(|one| target(one, text).is_some()) {
+        if variables.iter().any(|one| target(one, text).is_some()) {
             return Err(
                 usage("the file has references, which would take the places of their keys")
                     .next("symbolon import FILE --move takes its new keys"),

@@ -15,7 +15,7 @@ use crate::limits::CONFIG_BYTES_MAX;
 use crate::names::variable;
 use crate::output::say;
 use crate::progress::while_waiting;
-use crate::references::{MARK, is_marked, target};
+use crate::references::{MARK, PROXY, has_references, target};
 use crate::session::secret_path;
 use crate::verbs::run::proxy::Asked;
 
@@ -70,16 +70,18 @@ impl FromStr for Binding {
 
 /// Variables and APIs that a file names.
 #[derive(Default)]
-pub(in crate::verbs) struct Named {
+pub(crate) struct Named {
     pub(in crate::verbs) variables: Vec<Binding>,
     pub(super) apis: Vec<Asked>,
+    /// The variables that name one of these APIs, each with its secret.
+    pub(in crate::verbs) proxied: Vec<Binding>,
     /// Of a file with references: its text, and the names of its other variables.
     pub(in crate::verbs) text: Option<Zeroizing<String>>,
     pub(super) plain: Vec<String>,
 }
 
 /// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
-/// begins a comment. A file that has the mark is a `.env` file with references.
+/// begins a comment. A file that has the mark or a reference is a `.env` file with values.
 pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
     let length = std::fs::metadata(path).map_err(|error| file(path, &error))?.len();
     if length > CONFIG_BYTES_MAX {
@@ -89,7 +91,7 @@ pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
         )));
     }
     let text = Zeroizing::new(crate::text::read(path)?);
-    if is_marked(&text) {
+    if has_references(&text) {
         return of_text(&text, path);
     }
     let lines = (1..).zip(text.lines());
@@ -122,10 +124,10 @@ pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
 }
 
 /// Reads the text of a file with references.
-pub(in crate::verbs) fn of_text(text: &str, path: &FilePath) -> Result<Named, Error> {
+pub(crate) fn of_text(text: &str, path: &FilePath) -> Result<Named, Error> {
     let wrong = |why: String| {
         local(format!("{}: {why}", path.display()))
-            .next("write NAME=value, NAME=symbolon:path/of/secret, or proxy API=path/of/secret")
+            .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
     };
     let (variables, proxied) =
         crate::dotenv::parse_beside(text, Vec::new()).map_err(|error| wrong(error.message.clone()))?;
@@ -141,6 +143,13 @@ pub(in crate::verbs) fn of_text(text: &str, path: &FilePath) -> Result<Named, Er
     for one in &variables {
         let name = one.name.clone();
         named.variables.retain(|above| above.name != name);
+        if let Some(api) = target(one, text).and_then(|target| target.strip_prefix(PROXY)) {
+            let api: Asked = api.parse().map_err(|why| wrong(format!("{name}: {why}")))?;
+            let (path, part) = (api.path.clone(), None);
+            named.proxied.push(Binding { name, path, part });
+            named.apis.push(api);
+            continue;
+        }
         match target(one, text).map(|path| format!("_={path}").parse()) {
             Some(Ok(binding)) => named.variables.push(Binding { name, ..binding }),
             Some(Err(_)) => return Err(wrong(format!("{name} refers to no valid path"))),

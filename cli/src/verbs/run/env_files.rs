@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::path::Path as FilePath;
 use std::process::Command;
 
 use symbolon_wire::path::Path;
@@ -12,9 +13,11 @@ use super::bindings::{self, Binding, Named};
 use super::guard::Guard;
 use crate::dotenv::{self, Variable};
 use crate::failure::Error;
+use crate::limits::CONFIG_BYTES_MAX;
 use crate::output::say;
 use crate::references::{Agreed, PREFIX};
 use crate::settings::Settings;
+use crate::values::read_limited;
 
 /// The files of a run, in their order. A later one overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(Named, Agreed)>);
@@ -30,16 +33,33 @@ pub(super) struct Plain {
 impl EnvFiles {
     pub(super) fn read(run: &Run, settings: &Settings) -> Result<Self, Error> {
         let mut all: Vec<(Named, Agreed)> = Vec::new();
-        for file in &run.given.env_file {
-            let mut named = bindings::of_file(file)?;
+        let files = &run.given.env_file;
+        let read: Vec<Result<Named, Error>> = files.iter().map(|file| bindings::of_file(file)).collect();
+        let has_references = read.iter().flatten().any(|named| named.text.is_some());
+        for (file, named) in files.iter().zip(read) {
+            let mut named = match named {
+                // Beside a file with references, a project's other files need no mark.
+                Err(_) if has_references && is_of_project(file) => bindings::of_text(&small_text(file)?, file)?,
+                named => named?,
+            };
+            if files.len() == 1 {
+                warn_of_local_file(file, &named);
+            }
             // An API on the command line replaces the same one of a file.
             named
                 .apis
                 .retain(|api| run.proxied.apis.iter().all(|closer| closer.name() != api.name()));
             for (earlier, _) in &mut all {
-                earlier.variables.retain(|one| !named.plain.contains(&one.name));
+                let is_proxied = |name: &String| named.proxied.iter().any(|one| one.name == *name);
+                earlier
+                    .variables
+                    .retain(|one| !named.plain.contains(&one.name) && !is_proxied(&one.name));
             }
             all.push((named, Agreed::of(file, settings)?));
+        }
+        if all.iter().any(|(_, agreed)| !agreed.consents.is_empty()) {
+            let mut with_values = all.iter_mut().filter(|(named, _)| named.text.is_some());
+            with_values.try_for_each(|(_, agreed)| agreed.note_values())?;
         }
         Ok(Self(all))
     }
@@ -66,13 +86,13 @@ impl EnvFiles {
             if named.text.is_some() {
                 plain
                     .referring
-                    .extend(named.variables.iter().map(|one| one.name.clone()));
+                    .extend(named.variables.iter().chain(&named.proxied).map(|one| one.name.clone()));
                 named
                     .variables
                     .retain(|one| !is_asked(one) && !of_folders.contains_key(&one.name) && !stays_set(&one.name));
             }
             // Taking the mark out of a file must not be a way around the question.
-            if named.text.is_some() || !agreed.lines.is_empty() {
+            if named.text.is_some() || !agreed.consents.is_empty() {
                 let apis = named
                     .apis
                     .iter()
@@ -91,6 +111,39 @@ impl EnvFiles {
             plain.texts.extend(named.text);
         }
         Ok((all, plain))
+    }
+}
+
+/// Returns whether it is named as loaders expect: `.env`, `.env.local` and so on.
+fn is_of_project(file: &FilePath) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name == ".env" || name.starts_with(".env.")
+}
+
+fn small_text(path: &FilePath) -> Result<Zeroizing<String>, Error> {
+    let open = std::fs::File::open(path).map_err(|error| crate::failure::file(path, &error))?;
+    let bytes = read_limited(open, &path.to_string_lossy(), CONFIG_BYTES_MAX as usize)?;
+    crate::text::decode(bytes.expose()).ok_or_else(|| crate::text::no_text(path))
+}
+
+/// Warns if `.env.local` has other values for variables of `.env`. The program's loader cannot apply them after `run`.
+fn warn_of_local_file(file: &FilePath, named: &Named) {
+    let local = file.with_added_extension("local");
+    let (Some(text), true) = (&named.text, local.is_file()) else {
+        return;
+    };
+    let variables = |text: &str| dotenv::parse_beside(text, Vec::new()).map(|(variables, _)| variables);
+    let (Ok(own), Ok(locals)) = (variables(text), small_text(&local).and_then(|text| variables(&text))) else {
+        return;
+    };
+    let differs = |local: &&Variable| own.iter().any(|one| one.name == local.name && one.value != local.value);
+    let names: Vec<&str> = locals.iter().filter(differs).map(|one| one.name.as_str()).collect();
+    if !names.is_empty() {
+        say(&format!(
+            "warning: {0} no longer overrides {1}; if it should, add --env-file {0}",
+            local.display(),
+            names.join(", ")
+        ));
     }
 }
 
@@ -113,6 +166,30 @@ fn stays_set(name: &str) -> bool {
 }
 
 impl Plain {
+    /// Returns the variables of all files but those that are `set`. As with Next.js and Vite, `${NAME}` stands for the value in the
+    /// last file that has `NAME`, so that `DB_HOST` in `.env.local` also counts for a URL in `.env`.
+    fn variables(&self, set: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
+        // Each text has parsed before, and values change nothing about that.
+        let parse = |text: &str, set| {
+            dotenv::parse_beside(text, set)
+                .map(|(variables, _)| variables)
+                .unwrap_or_default()
+        };
+        let mut files_with = BTreeMap::<String, usize>::new();
+        for text in &self.texts {
+            for name in BTreeSet::from_iter(parse(text, Vec::new()).into_iter().map(|one| one.name)) {
+                *files_with.entry(name).or_default() += 1;
+            }
+        }
+        let whole = Zeroizing::new(Vec::from_iter(self.texts.iter().map(|text| text.as_str())).join("\n"));
+        let mut overridden = parse(&whole, set());
+        overridden.retain(|one| files_with.get(&one.name) > Some(&1));
+        let copies = overridden.iter().map(|one| Variable::new(&one.name, &one.value));
+        let others = parse(&whole, set().into_iter().chain(copies).collect());
+        overridden.extend(others);
+        overridden
+    }
+
     /// Adds the variables that the command lacks by now. `${NAME}` in them stands for what the command has.
     pub(super) fn give(&self, command: &mut Command, guard: &Guard, is_apart: bool) {
         if self.texts.is_empty() {
@@ -129,15 +206,19 @@ impl Plain {
         for name in &self.referring {
             command.env(name, has.entry(name.into()).or_default());
         }
-        let set = has
-            .iter()
-            .map(|(name, value)| Variable::new(&name.to_string_lossy(), &value.to_string_lossy()));
-        let whole = Zeroizing::new(Vec::from_iter(self.texts.iter().map(|text| text.as_str())).join("\n"));
-        // Each text has parsed before, and values change nothing about that.
-        for one in dotenv::parse_beside(&whole, set.collect())
-            .into_iter()
-            .flat_map(|(variables, _)| variables)
-        {
+        let set = || {
+            let variable = |(name, value): (&OsString, &OsString)| {
+                Variable::new(&name.to_string_lossy(), &value.to_string_lossy())
+            };
+            has.iter().map(variable).collect()
+        };
+        for one in self.variables(set) {
+            if let Some(unset) = &one.unset {
+                say(&format!(
+                    "warning: {} keeps ${{{unset}}}, which is not set; ${{{unset}:-}} puts nothing there",
+                    one.name
+                ));
+            }
             if is_apart && one.name.starts_with("LD_") {
                 say(&format!(
                     "warning: {} of a file would act before anything is hidden, and is left out; set it yourself",

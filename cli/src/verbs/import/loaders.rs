@@ -1,0 +1,261 @@
+//! Finds out how a project loads its `.env` files. `run` sets every variable of its files, and loaders keep what is set, so
+//! `run` must get the same files in the same order.
+
+use std::path::Path;
+
+use walkdir::WalkDir;
+
+/// Limits of the search through a project's sources.
+const DEPTH_MAX: usize = 4;
+const FILES_MAX: usize = 5_000;
+const FILE_BYTES_MAX: u64 = 256 * 1024;
+const SOURCES: [&str; 11] = [
+    "py", "js", "mjs", "cjs", "ts", "mts", "sh", "json", "yml", "yaml", "toml",
+];
+const SKIPPED_FOLDERS: [&str; 6] = ["node_modules", "target", "venv", "site-packages", "dist", "build"];
+const MODES: [&str; 3] = ["development", "test", "production"];
+
+/// The files that one way of starting the program loads. A later file overrides an earlier one.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) files: Vec<String>,
+    /// What loads them so, for the user.
+    pub(super) loader: String,
+}
+
+/// The sources of a project that may load `.env` files.
+pub(super) struct Project {
+    /// Path within the project, and text.
+    sources: Vec<(String, String)>,
+    /// The names in its top folder.
+    names: Vec<String>,
+}
+
+impl Project {
+    pub(super) fn read(folder: &Path) -> Self {
+        let is_entered = |entry: &walkdir::DirEntry| {
+            let name = entry.file_name().to_string_lossy();
+            let is_skipped = name.starts_with('.') || SKIPPED_FOLDERS.contains(&name.as_ref());
+            entry.depth() == 0 || !entry.file_type().is_dir() || !is_skipped
+        };
+        let walk = WalkDir::new(folder)
+            .max_depth(DEPTH_MAX)
+            .sort_by_file_name()
+            .into_iter();
+        let source = |entry: walkdir::DirEntry| {
+            let is_source = SOURCES.contains(&entry.path().extension()?.to_str()?);
+            let is_small = entry.file_type().is_file() && entry.metadata().ok()?.len() <= FILE_BYTES_MAX;
+            let text = std::fs::read_to_string(Some(entry.path()).filter(|_| is_source && is_small)?).ok()?;
+            let name = entry.path().strip_prefix(folder).ok()?.to_string_lossy().into_owned();
+            (entry.depth() == 1 || text.contains("env")).then_some((name, text))
+        };
+        let names = folder.read_dir().into_iter().flatten().flatten();
+        Self {
+            sources: walk
+                .filter_entry(is_entered)
+                .flatten()
+                .take(FILES_MAX)
+                .filter_map(source)
+                .collect(),
+            names: names
+                .map(|entry| entry.file_name().to_string_lossy().into_owned())
+                .collect(),
+        }
+    }
+
+    fn source(&self, name: &str) -> &str {
+        let found = self.sources.iter().find(|(path, _)| path == name);
+        found.map_or("", |(_, text)| text)
+    }
+
+    fn uses(&self, package: &str) -> bool {
+        let is_config = |name: &String| name.starts_with(&format!("{package}.config."));
+        self.source("package.json").contains(&format!("\"{package}\":")) || self.names.iter().any(is_config)
+    }
+
+    /// Returns each order in which the project loads `file` with others, the usual one first.
+    pub(super) fn orders(&self, file: &str) -> Vec<Order> {
+        let mut found = self.of_framework();
+        found.extend(self.sources.iter().flat_map(|(path, text)| of_source(path, text)));
+        if found.is_empty() {
+            found = of_modes("most loaders; check yours", |mode| {
+                [".local".to_owned(), format!(".{mode}")]
+            });
+        }
+        let mut orders: Vec<Order> = Vec::new();
+        for mut order in found {
+            order.files.retain(|name| self.names.contains(name));
+            let is_new = orders.iter().all(|known| known.files != order.files);
+            if is_new && order.files.iter().any(|name| name == file) {
+                orders.push(order);
+            }
+        }
+        orders
+    }
+
+    fn of_framework(&self) -> Vec<Order> {
+        if self.uses("next") {
+            // Next.js leaves `.env.local` out of tests.
+            let local = |mode| if mode == "test" { ".test" } else { ".local" }.to_owned();
+            return of_modes("Next.js", |mode| [format!(".{mode}"), local(mode)]);
+        }
+        match self.uses("vite") || self.uses("vitest") {
+            true => of_modes("Vite", |mode| [".local".to_owned(), format!(".{mode}")]),
+            false => Vec::new(),
+        }
+    }
+
+    /// Returns a warning for each tool that would hand the references in `file` to the program. `keys` are their variables.
+    pub(super) fn warnings(&self, file: &str, keys: &[&str]) -> Vec<String> {
+        let names = keys.join(", ");
+        let warning = |(path, text): &(String, String)| {
+            let name = path.rsplit('/').next()?;
+            let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
+            let remedy = match name {
+                "langgraph.json" if has(&["\"env\""]) && has(&[file]) => "remove its \"env\"".to_owned(),
+                "turbo.json" => format!("add {names} to its globalPassThroughEnv"),
+                _ if name.contains("compose") && has(&["env_file"]) && has(&[file]) => {
+                    format!("add 'environment: [{names}]' beside its env_file")
+                }
+                _ if has(&["dotenv"]) && overrides(text) => "remove override where it loads the file".to_owned(),
+                _ if has(&["dotenv_values("]) => "use load_dotenv and os.environ in place of dotenv_values".to_owned(),
+                _ if name.ends_with(".sh") && has(&[&format!("source {file}"), &format!(". ./{file}")]) => {
+                    format!("remove the line that loads {file}")
+                }
+                _ => return None,
+            };
+            Some(format!(
+                "{path} would give the program references in place of keys: {remedy}, and start it with symbolon run"
+            ))
+        };
+        self.sources.iter().filter_map(warning).collect()
+    }
+}
+
+/// Returns the order for each mode: `.env`, two files with the endings of `between`, and the mode's local file.
+fn of_modes(loader: &str, between: impl Fn(&'static str) -> [String; 2]) -> Vec<Order> {
+    let order = |mode| {
+        let endings = [String::new()]
+            .into_iter()
+            .chain(between(mode))
+            .chain([format!(".{mode}.local")]);
+        let mut files: Vec<String> = endings.map(|ending| format!(".env{ending}")).collect();
+        files.dedup();
+        Order {
+            files,
+            loader: format!("{mode}, with {loader}"),
+        }
+    };
+    MODES.into_iter().map(order).collect()
+}
+
+fn overrides(text: &str) -> bool {
+    let dense = text.replace(' ', "");
+    dense.contains("override=True") || dense.contains("override:true")
+}
+
+/// Returns the names of `.env` files in a line.
+fn env_files(line: &str) -> Vec<String> {
+    let words = line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter));
+    let names = words.filter(|word| *word == ".env" || word.starts_with(".env."));
+    names.map(str::to_owned).collect()
+}
+
+/// Returns the orders that a script for Node, or the calls of a dotenv library, spell out.
+fn of_source(path: &str, text: &str) -> Vec<Order> {
+    let order = |files| Order {
+        files,
+        loader: format!("as in {path}"),
+    };
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', '/']));
+    let commands = lines
+        .clone()
+        .filter(|line| line.contains("--env-file") && !line.contains("symbolon "));
+    let mut orders: Vec<Order> = commands.map(env_files).map(order).collect();
+    let is_code = ![".json", ".yml", ".yaml", ".toml", ".sh"]
+        .iter()
+        .any(|ending| path.ends_with(ending));
+    if !is_code || !text.contains("dotenv") {
+        return orders;
+    }
+    let mut files: Vec<String> = Vec::new();
+    for line in lines {
+        let mut named = env_files(line);
+        let calls = ["load_dotenv(", "dotenv/config", "dotenv.config(", ").config("];
+        if named.is_empty() && calls.iter().any(|call| line.contains(call)) {
+            named.push(".env".to_owned());
+        }
+        for name in named {
+            // These libraries keep what an earlier call has set, unless they are told to override it.
+            if overrides(line) || line.contains("dotenv_values") {
+                files.retain(|known| *known != name);
+                files.push(name);
+            } else if !files.contains(&name) {
+                files.insert(0, name);
+            }
+        }
+    }
+    orders.extend((!files.is_empty()).then(|| order(files)));
+    orders
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn project(name: &str, text: &str) -> Project {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [(".env", ""), (".env.local", ""), (".env.test", ""), (name, text)] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        Project::read(folder.path())
+    }
+
+    #[track_caller]
+    fn loads(name: &str, text: &str, expected: &[&str]) {
+        let orders = project(name, text).orders(".env");
+        assert_eq!(
+            Vec::from_iter(orders.iter().map(|order| order.files.join(" "))),
+            expected
+        );
+    }
+
+    #[test]
+    fn each_loader_has_its_own_order() {
+        let (local, all) = (".env .env.local", ".env .env.local .env.test");
+        loads(
+            "package.json",
+            r#"{"dependencies": {"next": "15"}}"#,
+            &[local, ".env .env.test"],
+        );
+        loads("vite.config.ts", "", &[local, all]);
+        loads("README", "", &[local, all]);
+        let script = r#"{"scripts": {"start": "node --env-file=.env.local --env-file=.env app.js"}}"#;
+        loads("package.json", script, &[".env.local .env"]);
+        loads("app.py", "from dotenv import load_dotenv\nload_dotenv()", &[".env"]);
+        loads(
+            "app.py",
+            "import dotenv\nload_dotenv('.env.local')\nload_dotenv()",
+            &[local],
+        );
+        loads(
+            "app.js",
+            "require('dotenv').config({path: ['.env.local', '.env']})",
+            &[local],
+        );
+    }
+
+    #[test]
+    fn tools_that_would_pass_on_references_are_named_with_their_remedy() {
+        for (name, text, remedy) in [
+            ("langgraph.json", r#"{"env": ".env"}"#, "remove its \"env\""),
+            ("compose.yaml", "env_file: .env", "environment: [A, B]"),
+            ("turbo.json", "{}", "add A, B to its globalPassThroughEnv"),
+            ("bot.py", "load_dotenv(override = True)", "remove override"),
+        ] {
+            let warnings = project(name, text).warnings(".env", &["A", "B"]);
+            assert!(warnings.len() == 1 && warnings[0].contains(remedy), "{warnings:?}");
+        }
+        assert!(project("bot.py", "load_dotenv()").warnings(".env", &["A"]).is_empty());
+    }
+}

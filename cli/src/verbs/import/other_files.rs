@@ -1,0 +1,90 @@
+//! The other `.env` files of a project whose keys move: `run` must get them too, and read them as their loader does.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use symbolon_client::Client;
+use symbolon_wire::Code;
+
+use super::env_text::EnvText;
+use super::loaders::Order;
+use crate::failure::Error;
+use crate::output::{printable, say};
+use crate::references::{Agreed, MARK};
+use crate::settings::Settings;
+use crate::text::shell_word;
+use crate::verbs::run::bindings;
+
+/// Warns about lines that `run` may read differently. Returns the files that need the mark, because all their values look like
+/// paths of secrets (`MODEL=openai/gpt-5`) although the cluster has none of them.
+pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Result<Vec<EnvText>, Error> {
+    let names: BTreeSet<&String> = orders.iter().flat_map(|order| &order.files).collect();
+    let mut unmarked = Vec::new();
+    for path in names.into_iter().map(|name| given.with_file_name(name)) {
+        if path.file_name() == given.file_name() {
+            continue;
+        }
+        let warn = |error: Error| {
+            let cause = error.message.trim_end_matches("; nothing was changed");
+            say(&printable(&format!(
+                "warning: check {} before you use symbolon run: {cause}",
+                path.display()
+            )));
+        };
+        let Ok(file) = EnvText::read(&path).map_err(warn) else {
+            continue;
+        };
+        file.variables
+            .iter()
+            .filter_map(|one| file.check_meaning(one, false).err())
+            .for_each(warn);
+        let paths = bindings::of_file(&path).ok().filter(|named| named.text.is_none());
+        let paths = paths.map(|named| named.variables).unwrap_or_default();
+        let mut are_values = !paths.is_empty();
+        for binding in &paths {
+            match client.metadata(binding.path.as_str()).await {
+                Ok(_) => are_values = false,
+                Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if are_values {
+            say(&format!(
+                "note: {} gets the line '{MARK}', so that run reads it as values",
+                path.display()
+            ));
+            unmarked.push(file);
+        }
+    }
+    Ok(unmarked)
+}
+
+/// Notes which files of the printed commands hold values, so that `run` asks before any of them opens a secret.
+pub(super) fn note_values(given: &Path, orders: &[Order], settings: &Settings) -> Result<(), Error> {
+    let paths = orders
+        .iter()
+        .flat_map(|order| &order.files)
+        .map(|name| given.with_file_name(name));
+    let has_paths =
+        |path: &PathBuf| bindings::of_file(path).is_ok_and(|named| named.text.is_none() && !named.variables.is_empty());
+    paths
+        .filter(|path| !has_paths(path))
+        .try_for_each(|path| Agreed::of(&path, settings)?.note_values())
+}
+
+/// Returns the commands that start the program from now on.
+pub(super) fn commands(given: &Path, orders: &[Order]) -> Vec<String> {
+    let option = |path: &Path| format!("--env-file {} ", shell_word(&printable(&path.to_string_lossy())));
+    if orders.iter().all(|order| order.files.len() == 1) {
+        return vec![format!("symbolon run {}-- PROGRAM", option(given))];
+    }
+    let command = |order: &Order| {
+        let options: String = order
+            .files
+            .iter()
+            .map(|name| option(&given.with_file_name(name)))
+            .collect();
+        format!("symbolon run {options}-- PROGRAM   # {}", printable(&order.loader))
+    };
+    orders.iter().map(command).collect()
+}
