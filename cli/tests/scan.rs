@@ -55,6 +55,48 @@ fn a_key_in_several_places_is_one_finding_and_no_output_shows_it() {
 }
 
 #[test]
+fn large_files_are_read_in_the_folder_and_in_history_and_a_revoked_key_can_be_accepted() {
+    says(
+        r#"git init -q; (seq 300000; echo "key = '$KEY'") >big.ipynb; symbolon scan . --check || echo file $?
+           git add .; git commit -qm a; git rm -q big.ipynb; git commit -qm b; symbolon scan . --check || echo history $?
+           echo "$(git rev-parse HEAD~):big.ipynb:300001 # revoked" >.symbolonignore; symbolon scan . --check
+           echo $KEY >again; symbolon scan . --check || echo again $?"#,
+        &["file 1", "history 1", ":big.ipynb:300001", "; 1 accepted", "again 1"],
+    );
+}
+
+#[test]
+fn as_a_hook_scan_stops_a_commit_with_a_key_that_is_only_staged() {
+    says(
+        r#"git init -q; printf '#!/bin/sh\nexec symbolon scan --staged --check' >.git/hooks/pre-commit; chmod +x .git/hooks/pre-commit
+           echo $KEY >ignored; echo a >a; git add a; git commit -qm a
+           echo $KEY >a; git commit -qam b || echo all $?
+           git add a; rm ignored; echo a >a; git commit -qm b || echo staged $?; symbolon scan . --check || echo scan $?"#,
+        &["all 1", "staged 1", "scan 1"],
+    );
+}
+
+#[test]
+fn keys_of_vendors_are_found_in_code_and_in_files_of_settings_but_public_values_are_not() {
+    says(
+        r#"letters() { for n in $(seq 40); do echo $n$1 | openssl dgst -sha512 -binary | base64 -w0; done | tr -dc "${2:-A-Za-z0-9}" | cut -c-$1; }
+           for key in tgp_v1_$(letters 43) fw_$(letters 24) sk_$(letters 48 0-9a-f) $(letters 52)JQQJ99BA$(letters 24) re_$(letters 8)_$(letters 24); do
+               echo "new Client('$key')" >>app.ts
+           done
+           mkdir examples; echo A_KEY=$(letters 30) >.dev.vars; echo A_KEY=$(letters 31) >examples/.env.local; echo export A_KEY=$(letters 32) >start.sh
+           echo '{"text": "A_KEY=unused\r\nB=llama3\r\nC=e5-large"}' >ticket.json; echo "password: AgB$(letters 700)" >sealed.yaml
+           echo NEXT_PUBLIC_FIREBASE_API_KEY=AIzaSy$(letters 33) >.env; symbolon scan ."#,
+        &[
+            "8 keys in 7 files",
+            "app.ts:5",
+            ".dev.vars:1",
+            "examples/.env.local:1",
+            "start.sh:1",
+        ],
+    );
+}
+
+#[test]
 fn links_in_circles_are_not_followed() {
     says(
         "ln -s . a; ln -s b b; echo $KEY >../out; ln -s ../out c; symbolon scan --check",

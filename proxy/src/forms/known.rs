@@ -4,45 +4,13 @@ use std::collections::BTreeMap;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 
+use super::vendors::{Body, VENDORS};
 use super::{Found, Place, is_everyday, is_random, near, stands_in};
 use crate::apis::Apis;
 
-/// Forms that the proxy needs no placeholder for: the API, the beginning, and the least letters that follow.
-const MORE: [(&str, &str, usize); 32] = [
-    ("1password", "ops_eyJ", 200),
-    ("age", "AGE-SECRET-KEY-", 59),
-    ("anthropic", "sk-ant-", 80),
-    ("atlassian", "ATATT3", 150),
-    ("aws", "ASIA", 16),
-    ("azure-storage", "AccountKey=", 86),
-    ("databricks", "dapi", 32),
-    ("digitalocean", "dop_v1_", 64),
-    ("discord", "discord.com/api/webhooks/", 80),
-    ("docker", "dckr_pat_", 27),
-    ("doppler", "dp.pt.", 40),
-    ("doppler", "dp.st.", 40),
-    ("figma", "figd_", 40),
-    ("github", "ghr_", 36),
-    ("gitlab", "gldt-", 20),
-    ("gitlab", "glrt-", 20),
-    ("google-oauth", "GOCSPX-", 28),
-    ("grafana", "glsa_", 41),
-    ("langsmith", "lsv2_", 40),
-    ("netlify", "nfp_", 36),
-    ("perplexity", "pplx-", 48),
-    ("pinecone", "pcsk_", 60),
-    ("planetscale", "pscale_", 40),
-    ("postman", "PMAK-", 59),
-    ("pulumi", "pul-", 40),
-    ("rubygems", "rubygems_", 48),
-    ("shopify", "shpat_", 32),
-    ("slack", "hooks.slack.com/services/", 40),
-    ("stripe", "whsec_", 32),
-    ("supabase", "sb_secret_", 30),
-    ("tailscale", "tskey-", 40),
-    ("vault", "hvs.", 24),
-];
 const ADDRESS: &str = "://";
+/// Azure's keys have this mark after 52 of their 84 characters.
+const AZURE: &str = "JQQJ9";
 const PRIVATE: &str = "PRIVATE KEY-----";
 /// Bytes of a key at most, and of a private key.
 const KEY_MAX: usize = 1_024;
@@ -51,7 +19,7 @@ const PRIVATE_MAX: usize = 8_192;
 #[derive(Debug)]
 struct Form {
     api: String,
-    letters: usize,
+    body: Body,
     renew: Option<String>,
 }
 
@@ -73,26 +41,33 @@ impl Forms {
             entry
                 .key_forms
                 .iter()
-                .map(move |(before, letters)| (api.as_str(), before.as_str(), *letters))
+                .map(move |(before, letters)| (api.as_str(), before.as_str(), Body::AtLeast(*letters)))
         });
         let mut forms = BTreeMap::<String, Vec<Form>>::new();
-        for (api, before, letters) in of_apis.chain(MORE).filter(|(_, before, _)| !before.is_empty()) {
+        for (api, before, body) in of_apis
+            .chain(VENDORS.iter().copied())
+            .filter(|(_, before, _)| !before.is_empty())
+        {
             let renew = apis.entries().get(api).and_then(|entry| entry.renew.clone());
             // Vendors change their lengths; a beginning of several words says enough.
             let is_telling = before.matches(['-', '_']).count() > 1 || before.starts_with("xox");
-            let letters = if is_telling { letters.min(24) } else { letters };
+            let body = if is_telling {
+                Body::AtLeast(body.len().min(24))
+            } else {
+                body
+            };
             let same = forms.entry(before.to_owned()).or_default();
             same.push(Form {
                 api: api.to_owned(),
-                letters,
+                body,
                 renew,
             });
-            same.sort_by_key(|form| std::cmp::Reverse(form.letters));
+            same.sort_by_key(|form| std::cmp::Reverse(form.body.len()));
         }
         let beginnings = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::DFA))
             .match_kind(MatchKind::LeftmostLongest)
-            .build(forms.keys().map(String::as_str).chain([ADDRESS, PRIVATE]))?;
+            .build(forms.keys().map(String::as_str).chain([ADDRESS, PRIVATE, AZURE]))?;
         Ok(Self { beginnings, forms })
     }
 
@@ -104,6 +79,7 @@ impl Forms {
                 ADDRESS | PRIVATE if place == Place::Tests => None,
                 ADDRESS => password(text, hit.start(), place),
                 PRIVATE => private_key(text, hit.end(), place),
+                AZURE => azure_key(text, hit.start()),
                 before => self.key(text, hit.start(), before),
             };
             let Some(found) = found else { continue };
@@ -134,11 +110,12 @@ impl Forms {
             .split(|letter: char| !letter.is_ascii_alphanumeric() && !signs.contains(letter))
             .next()?
             .trim_end_matches('.');
-        let form = self.forms.get(before)?.iter().find(|form| form.letters <= body.len())?;
+        let form = self.forms.get(before)?.iter().find(|form| form.body.fits(body))?;
         // So few letters also occur within base64.
         let is_faint = before.len() <= 4 && before.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let is_within =
-            body.len() > form.letters || ahead.ends_with('/') || rest.get(body.len()..)?.starts_with(['+', '/', '=']);
+        let is_within = body.len() > form.body.len()
+            || ahead.ends_with('/')
+            || rest.get(body.len()..)?.starts_with(['+', '/', '=']);
         let is_words =
             5 * body.matches(['-', '_']).count() > body.len() || body.split(['-', '_']).all(|part| part.len() < 9);
         let fits = match form.api.as_str() {
@@ -155,6 +132,15 @@ impl Forms {
             ..Found::new(&form.api, start, (before, body))
         })
     }
+}
+
+/// The key whose mark is there.
+fn azure_key(text: &str, mark: usize) -> Option<Found> {
+    let start = mark.checked_sub(52)?;
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric();
+    let key = near(text, start, KEY_MAX).split(|letter| !is_letter(letter)).next()?;
+    let fits = (84..=88).contains(&key.len()) && !text.get(..start)?.ends_with(is_letter);
+    (fits && is_random(key) && !stands_in(key)).then(|| Found::new("azure", start, ("", key)))
 }
 
 fn base32(text: &str) -> Option<u128> {

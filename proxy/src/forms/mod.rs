@@ -1,10 +1,12 @@
 //! What keys look like: for `scan` and `import --move`, for `mcp import`, and for masking.
 
 pub(crate) mod everyday;
+pub mod key_names;
 mod known;
 pub mod named;
 mod place;
 mod settings;
+mod vendors;
 
 use std::ops::Range;
 
@@ -64,7 +66,7 @@ impl Forms {
         all.sort_by_key(|one| one.at.start);
         all.retain(|one| {
             let behind = near(text, one.at.end, 200).lines().next().unwrap_or_default();
-            !ALLOWED.iter().any(|mark| behind.contains(mark))
+            !ALLOWED.iter().any(|mark| behind.contains(mark)) && !is_for_browsers(text, one)
         });
         all
     }
@@ -78,6 +80,25 @@ impl Forms {
         }
         text
     }
+}
+
+/// Returns whether it is a Google key for Firebase or Maps, which every visitor's browser gets. Gemini's keys have the same form.
+fn is_for_browsers(text: &str, key: &Found) -> bool {
+    if key.kind != "google" {
+        return false;
+    }
+    let before = text.get(text.floor_char_boundary(key.at.start.saturating_sub(80))..key.at.start);
+    let name = before
+        .unwrap_or_default()
+        .rsplit('\n')
+        .next()
+        .unwrap_or_default()
+        .to_ascii_uppercase();
+    let is_published = ["PUBLIC_", "VITE_", "REACT_APP_"]
+        .iter()
+        .any(|prefix| name.contains(prefix));
+    is_published && (name.contains("FIREBASE") || name.contains("MAPS"))
+        || name.contains("APIKEY") && near(text, key.at.end, 40).contains("authDomain")
 }
 
 /// At most so many bytes from there on: a file may be one long line.

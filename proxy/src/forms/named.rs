@@ -3,27 +3,12 @@
 use std::ops::Range;
 
 use super::is_everyday;
+use super::key_names::{PASSWORDS, means_key};
 use crate::apis::Apis;
 
-/// The last part of names that hold keys even if the value is a plain word: as a whole, or as an end.
-const WHOLE: [&str; 5] = ["KEY", "PAT", "PASS", "PWD", "CREDENTIAL"];
-const ENDS: [&str; 9] = [
-    "APIKEY",
-    "BEARER",
-    "TOKEN",
-    "SECRET",
-    "PASSWORD",
-    "PASSWD",
-    "PASSPHRASE",
-    "CREDENTIALS",
-    "WEBHOOK",
-];
-
-/// Names that hold passwords, which may look like a number or an option.
-const PASSWORDS: [&str; 5] = ["PASS", "PWD", "PASSWORD", "PASSWD", "PASSPHRASE"];
 /// What stands behind the name of a password if the variable is about it, and does not hold it.
 const ABOUT: [&str; 12] = [
-    "FILE", "PATH", "URL", "NAME", "LENGTH", "POLICY", "COMMAND", "CMD", "FIELD", "COLUMN", "STORE", "HASH",
+    "file", "path", "url", "name", "length", "policy", "command", "cmd", "field", "column", "store", "hash",
 ];
 
 /// So many letters and digits without a pause are a key; the ids of teams and channels are shorter.
@@ -77,7 +62,7 @@ fn is_password(name: &str) -> bool {
 /// Whether the name says that this value is a key.
 #[must_use]
 pub fn is_named(name: &str, value: &str) -> bool {
-    let name = name.to_ascii_uppercase();
+    let name = name.to_ascii_lowercase();
     if is_password(&name) {
         let is_path = ["/", "./", "../", "~/"].iter().any(|begin| value.starts_with(begin));
         return !["", "true", "false"].contains(&value) && !is_path && !is_reference(value) && !is_sample(value);
@@ -87,7 +72,7 @@ pub fn is_named(name: &str, value: &str) -> bool {
         .rsplit(['_', '-'])
         .next()
         .unwrap_or_default();
-    let named = WHOLE.contains(&last) || ENDS.iter().any(|end| last.ends_with(end));
+    let named = means_key(last);
     // Such as NUM_TOKEN=4096, USE_API_KEY=true and SSH_KEY=~/.ssh/id. The client fills in `${…}`, so the file has no key.
     let is_setting = ["", "true", "false"].contains(&value)
         || value.parse::<u32>().is_ok()

@@ -7,6 +7,7 @@ const TEXTS: &str = "locale locales i18n l10n translations lang";
 const TEMPLATES: &str = "example sample template dist defaults tpl";
 const SETTINGS: &str =
     "yml yaml json jsonc json5 toml ini cfg conf cnf config properties xml tfvars tfstate service dockerfile";
+const SCRIPTS: &str = "sh bash zsh ksh fish ps1 bat cmd";
 const CODE: &str = "js mjs cjs ts tsx jsx py rb rs go java c h php md txt html map";
 
 /// Where a text is from.
@@ -16,7 +17,7 @@ pub enum Place {
     Tests,
     /// Any other text: private keys and addresses with passwords count too.
     Code,
-    /// YAML, JSON and the like: also values under names such as `password`, unless they are plain words.
+    /// YAML, JSON, shell scripts and the like: also values under names such as `password`, unless they are plain words.
     Settings,
     /// `.env` files and the logins of tools: plain words too.
     Logins,
@@ -42,20 +43,22 @@ impl Place {
                 .split('/')
                 .any(|folder| among(words, &folder.replace(['_', '-'], "")))
         };
+        // Whoever tries an example puts real keys into these.
+        let is_personal = [".env", ".dev.vars"].contains(&name) || Self::is_dotenv(path) && ending == "local";
         match () {
-            () if (is_in(TESTS) || has(folders, "suite testsuite vectors")) && name != ".env" => Self::Tests,
+            () if (is_in(TESTS) || has(folders, "suite testsuite vectors")) && !is_personal => Self::Tests,
             () if Self::is_dotenv(path) && has(name, TEMPLATES) => Self::Settings,
             () if Self::is_dotenv(path) => Self::Logins,
             () if has(name, TESTS) => Self::Tests,
             () if name.contains("pgpass") && !among(CODE, ending) => Self::Pgpass,
             () if is_in(TEXTS) || has(name, "lock") => Self::Code,
-            () if among(SETTINGS, ending) => Self::Settings,
+            () if among(SETTINGS, ending) || among(SCRIPTS, ending) => Self::Settings,
             () if name == "credentials" || name.strip_prefix('.') == Some(ending) => Self::Logins,
             () => Self::Code,
         }
     }
 
-    /// Whether it is called `.env`, `.env.local`, `app.env` or so.
+    /// Whether it is called `.env`, `.env.local`, `app.env` or so, or is Cloudflare's `.dev.vars`.
     #[must_use]
     pub fn is_dotenv(path: &Path) -> bool {
         let name = path
@@ -64,9 +67,7 @@ impl Place {
             .to_string_lossy()
             .to_ascii_lowercase();
         let ending = name.rsplit('.').next().unwrap_or_default();
-        name.split(['.', '-', '_']).skip(1).any(|part| part == "env")
-            && name.contains(".env")
-            && !among(CODE, ending)
-            && !among(SETTINGS, ending)
+        let has_env = name.split(['.', '-', '_']).skip(1).any(|part| part == "env") && name.contains(".env");
+        (has_env || name.starts_with(".dev.vars")) && !among(CODE, ending) && !among(SETTINGS, ending)
     }
 }

@@ -5,22 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
+use super::key_names::{PASSWORDS, may_mean_key};
 use super::{Found, Place, is_everyday, is_random, near, stands_in};
 
-/// How names end, in small letters and without signs.
-const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
-const KEYS: [&str; 10] = [
-    "salt",
-    "key",
-    "token",
-    "secret",
-    "auth",
-    "bearer",
-    "credential",
-    "credentials",
-    "secretkeybase",
-    "clientkeydata",
-];
 /// With these, a name means something else.
 const OTHERS: [&str; 21] = [
     "public",
@@ -107,7 +94,7 @@ fn meaning(name: &str) -> Option<bool> {
         .unwrap_or(plain);
     let ends = |words: &[&str]| words.iter().any(|word| plain.ends_with(word));
     // Maps and caches have a `key` too.
-    let is_named = ends(&PASSWORDS) || ends(&KEYS) && (plain != "key" || name == "KEY");
+    let is_named = may_mean_key(plain) && (plain != "key" || name == "KEY");
     (is_named && !OTHERS.iter().any(|word| plain.contains(word))).then(|| ends(&PASSWORDS))
 }
 
@@ -146,6 +133,10 @@ fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
         _ => Some(
             rest.split([' ', '\t', '"', '\'', ';'])
                 .next()?
+                // Within a JSON string, these end the line.
+                .split("\\n")
+                .next()?
+                .trim_end_matches("\\r")
                 .trim_end_matches([',', '\\', '}']),
         ),
     }
@@ -170,7 +161,13 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
     ]
     .iter()
     .any(|begin| value.starts_with(begin));
+    // Bitnami's sealed secrets begin with the length of a 4096-bit RSA block.
+    let is_sealed = value.len() >= 600
+        && ["AgA", "AgB", "AgC", "AgD"]
+            .iter()
+            .any(|begin| value.starts_with(begin));
     if is_path
+        || is_sealed
         || is_hash
         || stands_in(value)
         || NOTHING.contains(&value.to_ascii_lowercase().as_str())

@@ -5,23 +5,10 @@ use symbolon_proxy::forms::is_everyday;
 use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
 use symbolon_wire::path::Path;
 
+use symbolon_proxy::forms::key_names::may_mean_key;
+
 use super::guard::Guard;
 use crate::output::say;
-
-/// Words with which names of secrets end.
-const CALLED: [&str; 11] = [
-    "password",
-    "passwd",
-    "pass",
-    "pwd",
-    "passphrase",
-    "secret",
-    "token",
-    "key",
-    "credentials",
-    "auth",
-    "pin",
-];
 
 /// Masks the secrets among these values, each with the variable and the path that it has, and these passwords.
 pub(super) fn masked<'a>(
@@ -69,7 +56,7 @@ fn is_called_secret(name: &str, path: &Path) -> bool {
     let last = path.as_str().rsplit('/').next().unwrap_or_default();
     let words = [name, last].into_iter().flat_map(|name| name.split(['_', '-', '.']));
     let mut words = words.map(str::to_ascii_lowercase);
-    words.any(|word| CALLED.iter().any(|called| word.ends_with(called)))
+    words.any(|word| may_mean_key(&word) || word.ends_with("pin"))
 }
 
 /// Whether an everyday value is too common to be masked, whatever its name: it has one or two words, or is a number.

@@ -15,8 +15,11 @@ use super::findings::{Findings, Source};
 use super::history;
 use crate::text;
 
-/// Larger files are read only in known places or by name, in pieces of this size.
-const BYTES_MAX: u64 = 1 << 20;
+/// Files are read in pieces of this size.
+const PIECE_BYTES: u64 = 1 << 20;
+/// Larger files are read only in known places or by name.
+pub(super) const BYTES_MAX: u64 = 100 << 20;
+pub(super) const TOO_LARGE: &str = "it is over 100 MiB";
 const THREADS_MAX: usize = 8;
 /// Folders that tools fill, by their names or by a file in them.
 const OF_TOOLS: [&str; 18] = [
@@ -130,6 +133,11 @@ pub(super) fn read(
     repositories.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns whether a file that begins so is no text.
+pub(super) fn is_binary(beginning: &[u8]) -> bool {
+    beginning.contains(&0) && !text::has_mark(beginning)
+}
+
 fn read_file(path: &Path, place: Place, most: u64, findings: &Findings) {
     let read = || {
         // It may have become a link or a pipe since it was listed, and it may grow.
@@ -140,11 +148,12 @@ fn read_file(path: &Path, place: Place, most: u64, findings: &Findings) {
         let size = open.metadata()?.len();
         let mut reader = BufReader::new(open.take(size));
         let first = reader.fill_buf()?;
-        if first.contains(&0) && !text::has_mark(first) {
+        if is_binary(first) {
+            findings.has_left_out_a_binary_file();
             return Ok(());
         }
         if size > most {
-            findings.has_left_out_a_large_file();
+            findings.could_not_read(path, &format!("{TOO_LARGE}; name it to have it read"));
             return Ok(());
         }
         read_all(
@@ -163,17 +172,30 @@ fn read_file(path: &Path, place: Place, most: u64, findings: &Findings) {
     }
 }
 
-/// Searches a text of any length, in pieces that end with a line if they can.
-pub(super) fn read_all(mut reader: impl BufRead, source: Source<'_>, findings: &Findings) -> io::Result<()> {
+/// Searches a text of any length.
+pub(super) fn read_all(reader: impl BufRead, source: Source<'_>, findings: &Findings) -> io::Result<()> {
+    in_pieces(reader, |bytes, line| findings.search(bytes, source, line))?;
+    findings.has_read_a_file();
+    Ok(())
+}
+
+/// Passes each piece of a text to `take`, as UTF-8 and with the number of its first line.
+pub(super) fn in_pieces(mut reader: impl BufRead, mut take: impl FnMut(&[u8], usize)) -> io::Result<()> {
     let (mut piece, mut line) = (Vec::with_capacity(1 << 16), 1);
+    if text::has_mark(reader.fill_buf()?) {
+        // UTF-16 cannot be cut at a line feed's byte.
+        reader.by_ref().take(BYTES_MAX).read_to_end(&mut piece)?;
+    }
     loop {
-        let is_last = (reader.by_ref().take(BYTES_MAX).read_to_end(&mut piece)? as u64) < BYTES_MAX;
-        reader.by_ref().take(BYTES_MAX).read_until(b'\n', &mut piece)?;
+        let is_last = (reader.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? as u64) < PIECE_BYTES;
+        if reader.by_ref().take(PIECE_BYTES).read_until(b'\n', &mut piece)? as u64 == PIECE_BYTES {
+            // In a very long line, end the piece where no key is cut.
+            reader.by_ref().take(PIECE_BYTES).read_until(b',', &mut piece)?;
+        }
         let marked = text::has_mark(&piece).then(|| text::decode(&piece)).flatten();
         let bytes = marked.as_ref().map_or(piece.as_slice(), |text| text.as_bytes());
-        findings.search(bytes, source, line);
+        take(bytes, line);
         if is_last {
-            findings.has_read_a_file();
             return Ok(());
         }
         line += bytes.iter().filter(|byte| **byte == b'\n').count();

@@ -12,6 +12,7 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 use symbolon_proxy::forms::{Forms, Found, Place};
 
+use super::accepted::{self, Accepted};
 use super::history::{Commit, Read};
 use super::others_can_read;
 use crate::failure::Error;
@@ -62,6 +63,8 @@ struct Finding {
     first: Option<(Commit, Spot)>,
     /// It is in source code or in a shell's history.
     is_spilt: bool,
+    /// The project has accepted that git has this key.
+    is_accepted_in_git: bool,
 }
 
 #[derive(Default)]
@@ -70,7 +73,8 @@ struct State {
     untold: Vec<String>,
     files: usize,
     commits: usize,
-    large: usize,
+    binary: usize,
+    accepted: Accepted,
     unread: usize,
 }
 
@@ -121,15 +125,20 @@ impl Findings {
                 path: path.to_owned(),
                 line,
             };
+            let is_accepted = state
+                .accepted
+                .covers(path, line, commit.map(|commit| commit.hash.as_str()));
             match state.keys.len() {
                 _ if state.keys.contains_key(&digest) => {}
                 KEYS_MAX.. => continue,
                 TOLD_MAX.. => {}
+                _ if is_accepted => {}
                 _ => state
                     .untold
                     .push(format!("found {} in {}", label(&key), self.spot(&spot))),
             }
             let finding = state.keys.entry(digest).or_default();
+            finding.is_accepted_in_git |= is_accepted && commit.is_some();
             finding.is_spilt |=
                 place <= Place::Code && key.kind != "private key" || path.to_string_lossy().ends_with("history");
             // The same name in whichever order threads come.
@@ -171,8 +180,16 @@ impl Findings {
         self.state().files += 1;
     }
 
-    pub(super) fn has_left_out_a_large_file(&self) {
-        self.state().large += 1;
+    pub(super) fn has_left_out_a_binary_file(&self) {
+        self.state().binary += 1;
+    }
+
+    /// Loads the accepted findings that apply in this folder.
+    pub(super) fn load_accepted(&self, folder: &Path) {
+        let loaded = self.state().accepted.load(folder);
+        if let Err(error) = loaded {
+            self.could_not_read(&folder.join(accepted::FILE), &error.in_one_line());
+        }
     }
 
     pub(super) fn could_not_read(&self, path: &Path, why: &dyn Display) {
@@ -239,6 +256,7 @@ impl Findings {
             more,
             first,
             is_spilt,
+            ..
         } = finding;
         let mut places = Vec::from_iter(spots.iter().map(|spot| self.spot(spot)));
         let count = places.len() + more;
@@ -295,7 +313,13 @@ impl Findings {
     pub(super) fn show(&self, settings: &Settings) -> Result<bool, Error> {
         self.bar.finish_and_clear();
         let (state, for_people) = (self.state(), settings.output.for_people());
-        let mut all = Vec::from_iter(state.keys.values());
+        let is_accepted = |one: &&Finding| {
+            let mut spots = one.spots.iter();
+            (one.first.is_none() || one.is_accepted_in_git)
+                && one.more == 0
+                && spots.all(|spot| state.accepted.covers(&spot.path, spot.line, None))
+        };
+        let (accepted, mut all): (Vec<_>, Vec<_>) = state.keys.values().partition(is_accepted);
         all.sort_by_key(|one| (one.spots.is_empty(), one.spots.first(), &one.first));
         let mut rows = Vec::from_iter(all.iter().map(|one| self.row(one, for_people)));
         // Neighbours with the same step have it once, below the last.
@@ -316,13 +340,14 @@ impl Findings {
         }
         let mut sum = format!(
             "{}{} in {} and {}",
-            if all.len() == KEYS_MAX { "the first " } else { "" },
+            if state.keys.len() == KEYS_MAX { "the first " } else { "" },
             counted(all.len(), "key", "keys"),
             counted(state.files, "file", "files"),
             counted(state.commits, "commit", "commits")
         );
         for (count, what) in [
-            (state.large, "left out for being over 1 MiB"),
+            (accepted.len(), "accepted"),
+            (state.binary, "left out as binary"),
             (state.unread, "not read"),
         ] {
             sum.extend((count > 0).then(|| format!("; {count} {what}")));
@@ -330,10 +355,16 @@ impl Findings {
         if for_people && all.iter().any(|one| one.spots.len() > 1) {
             sum += "; -o yaml names their places";
         }
+        if all.iter().any(|one| one.first.is_some() && !one.is_accepted_in_git) {
+            sum += &format!(
+                "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}",
+                accepted::FILE
+            );
+        }
         say(&format!(
             "{sum}\nnot looked for: passwords in source code (Gitleaks guesses at those), hashes, browsers' stores"
         ));
-        Ok(all.is_empty() && state.unread == 0)
+        Ok(all.is_empty() && state.unread == 0 && state.keys.len() < KEYS_MAX)
     }
 }
 

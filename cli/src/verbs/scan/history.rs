@@ -6,6 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::files;
+
 /// How many are read unless the user says otherwise.
 pub(in crate::verbs) const COMMITS: u32 = 10_000;
 const BYTES_MAX: u64 = 2 << 20;
@@ -15,8 +17,13 @@ const SETTINGS: &str = "core.fsmonitor=false log.showSignature=false log.follow=
     core.bigFileThreshold=1m core.deltaBaseCacheLimit=16m core.packedGitLimit=32m core.packedGitWindowSize=4m";
 const LOG: &str = "log --all --full-history --no-notes --no-color --encoding=UTF-8 --format=%x00%at%x20%h";
 /// A stash is a merge too.
-const PATCHES: &str = "-p -U0 --inter-hunk-context=0 --root --diff-merges=first-parent --no-ext-diff --no-textconv --no-renames \
+const MERGES: &str = "--root --diff-merges=first-parent";
+const PATCHES: &str = "-p -U0 --inter-hunk-context=0 --no-ext-diff --no-textconv --no-renames --no-color --full-index \
     --submodule=short --no-prefix --relative";
+/// Endings of files that are never text; repositories have thousands of them.
+const MEDIA: [&str; 12] = [
+    "png", "jpg", "jpeg", "gif", "webp", "ico", "woff", "woff2", "ttf", "mp3", "mp4", "wav",
+];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::verbs) struct Commit {
@@ -84,13 +91,54 @@ pub(in crate::verbs) fn ever_had(file: &Path) -> bool {
 }
 
 /// Hands over all that the newest commits of all branches have added below a folder.
-pub(in crate::verbs) fn read(folder: &Path, most: u32, mut take: impl FnMut(&Added)) -> Read {
+pub(in crate::verbs) fn read(folder: &Path, most: u32, take: impl FnMut(&Added)) -> Read {
+    let count = most.min(i32::MAX.cast_unsigned());
+    read_patches(
+        folder,
+        git(folder, &format!("{LOG} {MERGES} {PATCHES} -n{count} -- .")),
+        take,
+    )
+}
+
+/// Hands over what the next commit would add. In a hook, `index` is the one that git has made for that commit.
+pub(super) fn read_staged(folder: &Path, index: Option<&Path>, take: impl FnMut(&Added)) -> Read {
+    let mut command = git(folder, &format!("diff --cached {PATCHES} -- ."));
+    command.envs(index.map(|index| ("GIT_INDEX_FILE", index)));
+    read_patches(folder, command, take)
+}
+
+/// Reads a version of a file that git shows no patch of: it is large, in UTF-16, or marked as binary.
+fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut(&Added)) -> io::Result<()> {
+    let mut command = git(folder, &format!("cat-file blob {blob}"));
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    let mut reader = BufReader::new(output.take(files::BYTES_MAX + 1));
+    let is_text = !files::is_binary(reader.fill_buf()?);
+    if is_text {
+        files::in_pieces(&mut reader, |bytes, line| {
+            (added.text, added.line) = (bytes.to_vec(), line);
+            take(added);
+        })?;
+    }
+    let is_cut = reader.get_ref().limit() == 0;
+    // Git ends when nobody reads on.
+    drop(reader);
+    let has_failed = !child.wait()?.success();
+    let reason = match () {
+        () if is_cut => files::TOO_LARGE,
+        () if is_text && has_failed => "git cannot show it",
+        () => return Ok(()),
+    };
+    Err(io::Error::other(format!(
+        "{}:{}: {reason}",
+        added.commit.hash,
+        added.path.display()
+    )))
+}
+
+fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added)) -> Read {
     let mut commits = 0;
     let mut running = || {
-        let mut command = git(
-            folder,
-            &format!("{LOG} {PATCHES} -n{} -- .", most.min(i32::MAX.cast_unsigned())),
-        );
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -108,7 +156,7 @@ pub(in crate::verbs) fn read(folder: &Path, most: u32, mut take: impl FnMut(&Add
                 .filter(|line| line.starts_with("fatal: "))
                 .last()
         });
-        let parsed = parse(BufReader::new(patches), &mut commits, &mut take);
+        let parsed = parse(folder, BufReader::new(patches), &mut commits, &mut take);
         match child.wait()? {
             status if status.success() => parsed,
             status => Err(io::Error::other(
@@ -124,17 +172,50 @@ pub(in crate::verbs) fn read(folder: &Path, most: u32, mut take: impl FnMut(&Add
     Read { commits, failure }
 }
 
-fn parse(mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
+fn unquoted(name: &[u8]) -> PathBuf {
+    let ([b'"', name @ .., b'"'] | name) = name.trim_ascii_end();
+    OsStr::from_bytes(name).into()
+}
+
+fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
+    let (mut blob, mut result) = (String::new(), Ok(()));
     let (mut added, mut line, mut in_head) = (Added::default(), Vec::new(), false);
     loop {
         line.clear();
         patches.by_ref().take(BYTES_MAX).read_until(b'\n', &mut line)?;
         if !added.text.is_empty() && (line.first() != Some(&b'+') || added.text.len() as u64 > BYTES_MAX) {
             take(&added);
+            added.line += added.text.iter().filter(|byte| **byte == b'\n').count();
             added.text.clear();
         }
         match line.as_slice() {
-            [] => return Ok(()),
+            [] => return result,
+            [b'i', b'n', b'd', b'e', b'x', b' ', rest @ ..] if in_head => {
+                let new = rest.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+                blob = new
+                    .iter()
+                    .take_while(|byte| byte.is_ascii_hexdigit())
+                    .map(|byte| char::from(*byte))
+                    .collect();
+            }
+            // `Binary files OLD and NEW differ`; a deleted file has a blob of zeros.
+            [b'B', ..] if in_head && blob.contains(|digit| digit != '0') => {
+                let names = String::from_utf8_lossy(&line);
+                let names = names
+                    .trim_end()
+                    .trim_start_matches("Binary files ")
+                    .trim_end_matches(" differ");
+                let same_name = || names.get(..names.len().saturating_sub(" and ".len()) / 2);
+                let name = names.strip_prefix("/dev/null and ").or_else(same_name).unwrap_or(names);
+                added.path = unquoted(name.as_bytes());
+                if !MEDIA
+                    .iter()
+                    .any(|ending| added.path.extension() == Some(OsStr::new(ending)))
+                {
+                    result = result.and(read_blob(folder, &blob, &mut added, take));
+                    added.text.clear();
+                }
+            }
             [0, rest @ ..] => {
                 let rest = String::from_utf8_lossy(rest);
                 let (time, hash) = rest.trim_end().split_once(' ').unwrap_or_default();
@@ -145,12 +226,7 @@ fn parse(mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Ad
                 *commits += 1;
             }
             [b'd', b'i', b'f', b'f', ..] => in_head = true,
-            [b'+', b'+', b'+', b' ', name @ ..] if in_head => {
-                added.path = OsStr::from_bytes(match name.trim_ascii_end() {
-                    [b'"', name @ .., b'"'] | name => name,
-                })
-                .into();
-            }
+            [b'+', b'+', b'+', b' ', name @ ..] if in_head => added.path = unquoted(name),
             [b'@', ..] => {
                 let number = |line: &str| line.split_once('+')?.1.split([',', ' ']).next()?.parse().ok();
                 (added.line, in_head) = (number(&String::from_utf8_lossy(&line)).unwrap_or(1), false);

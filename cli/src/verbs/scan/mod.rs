@@ -1,5 +1,6 @@
 //! `scan`: lists the keys that lie around. It opens no connection, writes no file, and keeps only digests of what it finds.
 
+mod accepted;
 mod files;
 mod findings;
 pub(super) mod history;
@@ -23,10 +24,12 @@ Example:
   symbolon scan                 # this folder, its git history, and the logins in your home folder
   symbolon scan ~               # all of your home folder
   symbolon scan . --check       # in CI
+  symbolon scan --staged --check   # in a pre-commit hook
   kubectl get configmaps -A -o yaml | symbolon scan -
 
 It needs no cluster, connects to nothing, writes nothing, and shows at most a key's known beginning
-and four letters. The comment symbolon:allow behind a finding hides it.")]
+and four letters. The comment symbolon:allow behind a finding hides it, and so does a line
+COMMIT:FILE:LINE or FILE:LINE in the file .symbolonignore.")]
 pub(crate) struct Scan {
     /// Only these folders or files; - for standard input
     #[arg(value_name = "PATH")]
@@ -34,6 +37,9 @@ pub(crate) struct Scan {
     /// How many of each repository's newest commits are read
     #[arg(long, default_value_t = history::COMMITS, value_name = "NUMBER")]
     commits: u32,
+    /// Only what the next commit would add below this folder
+    #[arg(long, conflicts_with_all = ["paths", "commits"])]
+    staged: bool,
     /// Exit with 1 if there is a key, or something could not be read
     #[arg(long)]
     check: bool,
@@ -57,7 +63,16 @@ pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         true => roots.push(here.clone()),
         false => known.retain(|path| roots.iter().any(|root| path.starts_with(root))),
     }
-    let findings = Findings::new(forms(settings)?, here, home);
+    let findings = Findings::new(forms(settings)?, here.clone(), home);
+    roots.iter().for_each(|root| findings.load_accepted(root));
+    if scan.staged {
+        if !history::is_within_one(&here) {
+            return Err(local("this folder is in no repository of git").next("leave out --staged"));
+        }
+        let index = std::env::var_os("GIT_INDEX_FILE").map(|index| here.join(index));
+        read_staged(&here, index.as_deref(), &findings);
+        return exit_code(scan, &findings, settings);
+    }
     if let Some(path) = input.first() {
         let source = Source {
             path,
@@ -70,6 +85,9 @@ pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         .iter()
         .filter(|_| scan.commits > 0)
     {
+        if !roots.contains(repository) {
+            findings.load_accepted(repository);
+        }
         let read = history::read(repository, scan.commits, |added| {
             let source = Source {
                 path: &repository.join(&added.path),
@@ -79,7 +97,30 @@ pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
             findings.search(&added.text, source, added.line);
         });
         findings.has_read_history(repository, &read, scan.commits);
+        if read.failure.is_none() {
+            read_staged(repository, None, &findings);
+        }
     }
+    exit_code(scan, &findings, settings)
+}
+
+/// Searches what is staged. The file in the folder may not have it any more.
+fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
+    let read = history::read_staged(repository, index, |added| {
+        let source = Source {
+            path: &repository.join(&added.path),
+            place: Place::of(&added.path),
+            commit: None,
+        };
+        findings.search(&added.text, source, added.line);
+    });
+    if let Some(failure) = read.failure {
+        findings.could_not_read(&repository.join(".git/index"), &failure);
+    }
+}
+
+/// Shows the findings, and returns the exit code.
+fn exit_code(scan: &Scan, findings: &Findings, settings: &Settings) -> Result<u8, Error> {
     Ok(match findings.show(settings)? || !scan.check {
         true => crate::DONE,
         false => Exit::Failure as u8,
