@@ -8,6 +8,7 @@
 )]
 
 mod agents;
+mod allowing;
 mod approvals;
 mod audit_proofs;
 mod command_line;
@@ -25,6 +26,8 @@ mod lost_node;
 mod mcp;
 mod moved_keys;
 mod moved_nodes;
+mod next_steps;
+mod notifications;
 mod on_a_cluster;
 mod pages;
 mod replaced_node;

@@ -25,7 +25,7 @@ use crate::values::read_limited;
 #[command(
     after_help = "Example:\n  symbolon edit prod/stripe/key\n  EDITOR=nano symbolon edit prod/shop/config\n\n\
                         Opens $VISUAL, or else $EDITOR, or else vi. Nothing is stored if the text is unchanged, or if somebody \
-                        else has changed it meanwhile. Expiry and content type stay."
+                        else has changed it meanwhile. Expiry and content type stay. An editor that opens a window must wait: EDITOR='code --wait'."
 )]
 pub(crate) struct Edit {
     /// Path, such as prod/stripe/key; a new secret if there is none
@@ -66,10 +66,14 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         Err(error) => return Err(error),
     };
     let kept = Kept::make(&before, path.split().1)?;
+    let opened = std::time::Instant::now();
     kept.open().await?;
     let after = kept.read(&before)?;
     if *after == *before {
         say("nothing was changed");
+        if opened.elapsed() < std::time::Duration::from_secs(2) {
+            say("  next     if your editor opens a window, make it wait until you close that: EDITOR='code --wait'");
+        }
         return Ok(crate::DONE);
     }
     // The settings limit the time for requests, and an editor may be open for hours.

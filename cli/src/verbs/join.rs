@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use symbolon_client::{Client, Invitation, Options, Overwrite};
+use symbolon_client::{Client, Identity, Invitation, Options, Overwrite};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
 use zeroize::Zeroizing;
@@ -137,9 +137,15 @@ pub(super) fn usual_file(invitation: &Invitation, settings: &Settings) -> PathBu
 pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings: &Settings) -> Result<Joined, Error> {
     let out = out.map_or_else(|| usual_file(invitation, settings), Path::to_owned);
     let out = std::path::absolute(&out).map_err(|error| crate::failure::file(&out, &error))?;
+    // A machine may run this command at each boot.
+    let is_own = Identity::load(&out).is_ok_and(|own| own.principal() == invitation.principal());
+    if is_own && has_joined(invitation, &out, settings).await? {
+        say("this machine has joined already");
+        return use_identity(invitation, out, settings);
+    }
     if out.exists() {
         return Err(local(format!("{} exists already", out.display()))
-            .next("remove it if its identity is not needed any more; or: symbolon join --out FILE"));
+            .next("remove it if its identity is not needed any more; an invitation works once"));
     }
     if let Some(above) = out.parent() {
         std::fs::create_dir_all(above).map_err(|error| crate::failure::file(above, &error))?;
@@ -157,6 +163,29 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
             let _ = std::fs::remove_file(&out);
         }
     })?;
+    use_identity(invitation, out, settings)
+}
+
+/// Returns whether the cluster knows the key in this file. An earlier attempt may have ended before it arrived.
+async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -> Result<bool, Error> {
+    let identity = std::sync::Arc::new(Identity::load(file)?);
+    let options = Options {
+        request_timeout: settings.timeout,
+        ..Options::default()
+    };
+    let asking = async {
+        let client = Client::connect(invitation.endpoint().clone(), None, identity, options).await?;
+        client.list("", "", 1).await
+    };
+    match while_waiting("asking the cluster", asking).await {
+        Err(error) if error.code == Code::UnknownKey => Ok(false),
+        Err(error) if !matches!(error.code, Code::Denied | Code::NotFound) => Err(error),
+        _ => Ok(true),
+    }
+}
+
+/// Writes the context for a machine's identity.
+fn use_identity(invitation: &Invitation, out: PathBuf, settings: &Settings) -> Result<Joined, Error> {
     let address = invitation.endpoint().to_string();
     let written = write_context(&settings.user_file, context(invitation), &address, &out)?;
     Ok(Joined {

@@ -274,6 +274,13 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let [path] = get.paths.as_slice() else {
         return several(get, settings).await;
     };
+    if let Some(folder) = path.strip_suffix('/').and_then(|folder| Path::parse(folder).ok()) {
+        return Err(
+            Error::new(Code::BadPath, format!("{folder}/ is a folder")).next(format!(
+                "symbolon get {folder}/ --format env   (all its values)\nsymbolon list {folder}"
+            )),
+        );
+    }
     let path = secret_path(path)?;
     // Check this before reading: a value that is not shown need not be released.
     if get.out.is_none() && !get.reveal && std::io::stdout().is_terminal() {
@@ -357,14 +364,22 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
         };
         warn_of_culprits(&opened);
         let text = std::str::from_utf8(opened.value.expose());
-        let text = text.map_err(|_| usage(format!("{path} is no text, so no variable can hold it")))?;
+        let Ok(text) = text else {
+            failures.push((path, usage(format!("{path} is no text, so no variable can hold it"))));
+            continue;
+        };
         let line = match get.format {
-            Some(Shape::Docker) => dotenv::bare_line(name, text).ok_or_else(|| {
-                usage(format!(
-                    "{path} has several lines, and Docker's --env-file takes one a variable"
-                ))
-                .next("symbolon run --env gives it to a program; Docker Compose reads --format env")
-            })?,
+            Some(Shape::Docker) => match dotenv::bare_line(name, text) {
+                Some(line) => line,
+                None => {
+                    let error = usage(format!(
+                        "{path} has several lines, and Docker's --env-file takes one a variable"
+                    ));
+                    let next = "name the other paths; symbolon run --env gives it to a program; Docker Compose reads --format env";
+                    failures.push((path, error.next(next)));
+                    continue;
+                }
+            },
             Some(Shape::Github) => {
                 for secret in secrets_in(name, path, text.as_bytes()) {
                     github::mask(&String::from_utf8_lossy(secret));

@@ -207,7 +207,7 @@ fn tell_of_the_rest(files: &[PathBuf], settings: &Settings) {
                 more => format!(" and {more} more"),
             };
             say(&format!(
-                "note: {} may still hold keys, in line {}{more}",
+                "note: {} may still hold keys, in line {}{more}; those in comments stay too",
                 path.display(),
                 first.join(", ")
             ));
