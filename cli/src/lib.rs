@@ -11,9 +11,12 @@
 mod agree;
 mod args;
 mod child;
+mod consent;
 mod dotenv;
 mod error_advice;
 mod failure;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod genesis;
 mod github;
 mod habits;

@@ -9,6 +9,7 @@
     reason = "a failed expectation is what a fuzzing target reports"
 )]
 
+mod access_steps;
 pub mod apply;
 mod dealings;
 mod files;
@@ -20,6 +21,7 @@ mod notes;
 mod peers;
 pub mod release;
 mod rosters;
+mod services;
 mod stage;
 mod steps;
 mod texts;
@@ -41,20 +43,27 @@ pub const TARGETS: &[(&str, Target)] = &[
     #[cfg(feature = "node")]
     ("config", texts::config),
     ("dealing", dealings::dealing),
+    ("dotenv", symbolon_cli::fuzzing::dotenv),
     ("export", files::export),
     ("fragment", dealings::fragment),
     ("frame", frames::frame),
+    ("gateway_request", services::gateway_request),
     ("gossip", gossip::gossip),
     ("identity", files::identity),
+    ("jwt", services::jwt),
+    ("mask", services::mask),
+    ("mcp_message", symbolon_cli::fuzzing::mcp_message),
     ("path", texts::path),
     ("peer_secrets", messages::peer_secrets),
     ("policy", texts::policy),
     ("proof", notes::proof),
     ("proof_file", notes::proof_file),
+    ("proxy_request", symbolon_proxy::fuzzing::request),
     ("release", release::run),
     ("request", messages::request),
     ("response", messages::response),
     ("roster", rosters::roster),
+    ("show_grants", services::show_grants),
     ("snapshot", frames::snapshot),
     ("witness", peers::witness),
 ];

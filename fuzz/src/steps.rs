@@ -10,6 +10,7 @@ use symbolon_wire::command::encode_body;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::v1::{self, command_body::Payload};
 
+use crate::access_steps::AccessOrder;
 use crate::stage::{Base, PATH, Principal, chain};
 
 /// One entry.
@@ -61,7 +62,7 @@ pub(crate) enum Time {
 }
 
 impl Time {
-    fn ms(&self) -> u64 {
+    pub(crate) fn ms(&self) -> u64 {
         match *self {
             Self::Soon(seconds) => BIRTH_MS + u64::from(seconds) * 1_000,
             Self::Later(minutes) => BIRTH_MS + u64::from(minutes) * 60_000,
@@ -124,6 +125,7 @@ pub(crate) enum Order {
         remove: Vec<u8>,
         settings: Option<(u8, bool)>,
     },
+    Access(AccessOrder),
 }
 
 /// A change to one field of a put.
@@ -142,7 +144,7 @@ pub(crate) enum Bend {
     Cas,
 }
 
-const PATHS: [&str; 5] = [PATH, "prod/stripe", "prod/stripe/key/deeper", "a", "a/../b"];
+pub(crate) const PATHS: [&str; 5] = [PATH, "prod/stripe", "prod/stripe/key/deeper", "a", "a/../b"];
 
 const SETS: [&str; 4] = [
     crate::stage::POLICIES,
@@ -151,13 +153,13 @@ const SETS: [&str; 4] = [
     "this is no policy",
 ];
 
-fn pick<'a, T: ?Sized>(list: &[&'a T], at: u8) -> &'a T {
+pub(crate) fn pick<'a, T: ?Sized>(list: &[&'a T], at: u8) -> &'a T {
     list.get(usize::from(at) % list.len())
         .copied()
         .expect("a list that is not empty")
 }
 
-fn copy(bytes: &[u8]) -> Bytes {
+pub(crate) fn copy(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -246,6 +248,7 @@ impl Order {
                 groups: groups.iter().map(|group| format!("group-{group}")).collect(),
                 keys: vec![key(*number)],
             }),
+            Self::Access(order) => order.payload(base),
             Self::Remove(at) => Payload::Remove(v1::RemovePrincipal {
                 id: copy(person(base, *at).id.bytes()),
             }),
@@ -295,7 +298,7 @@ impl Order {
         matches!(
             self,
             Self::Policies { .. } | Self::Register { .. } | Self::Remove(_) | Self::Rekey(..)
-        )
+        ) || matches!(self, Self::Access(order) if order.needs_operators())
     }
 }
 
@@ -317,7 +320,7 @@ impl Bend {
     }
 }
 
-fn person(base: &Base, at: u8) -> &Principal {
+pub(crate) fn person(base: &Base, at: u8) -> &Principal {
     let at = usize::from(at) % base.principals.len();
     base.principals.get(at).expect("a place in the list")
 }

@@ -6,8 +6,11 @@
 
 mod answers;
 pub mod ask;
+mod connection;
 pub mod daemon;
 mod database;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod http;
 pub mod lease;
 pub mod limits;
@@ -34,6 +37,14 @@ pub fn is_refusal(error: &Error) -> bool {
     matches!(
         error.code,
         Code::Denied | Code::ApprovalMissing | Code::UnknownKey | Code::NotFound
+    )
+}
+
+/// Returns whether too few nodes answered. Only then may an old voucher renew a lease: no other error grants anything.
+fn is_outage(error: &Error) -> bool {
+    matches!(
+        error.code,
+        Code::NoQuorum | Code::Unreachable | Code::Timeout | Code::NotFresh | Code::Sealed
     )
 }
 

@@ -19,6 +19,8 @@ pub mod clients;
 mod exchange;
 pub mod forms;
 mod forward;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod host;
 pub mod journal;
 mod keys;

@@ -191,6 +191,11 @@ pub const ARROWS: &[(&str, &[&str])] = &[
     (
         "symbolon-fuzz",
         &[
+            "symbolon-cli",
+            "symbolon-gateway",
+            "symbolon-logins",
+            "symbolon-proxy",
+            "symbolon-rotation",
             "symbolon-client",
             "symbolon-node",
             "symbolon-custody",

@@ -10,15 +10,15 @@ use super::rules::folded;
 
 /// A call of a tool.
 #[derive(Debug, PartialEq)]
-pub(super) struct Call {
+pub(crate) struct Call {
     pub(super) id: Value,
-    pub(super) tool: String,
-    pub(super) arguments: Map<String, Value>,
+    pub(crate) tool: String,
+    pub(crate) arguments: Map<String, Value>,
 }
 
 /// Why a message is refused.
 #[derive(Debug, PartialEq)]
-pub(super) struct Invalid {
+pub(crate) struct Invalid {
     id: Value,
     code: i32,
     pub(super) why: String,
@@ -84,7 +84,7 @@ impl<'de> Deserialize<'de> for Strict {
 }
 
 /// The call that a message makes, if it makes one.
-pub(super) fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
+pub(crate) fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
     let invalid = |id: &Value, code, why: &str| Invalid {
         id: id.clone(),
         code,

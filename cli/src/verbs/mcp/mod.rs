@@ -9,7 +9,7 @@ mod import;
 mod json;
 mod keys;
 mod mediator;
-mod message;
+pub(crate) mod message;
 mod package;
 mod pins;
 mod review;

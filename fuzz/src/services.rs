@@ -1,0 +1,67 @@
+//! Targets for what platforms, databases and programs send: tokens, vouchers, grants, and output that is masked.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use symbolon_client::voucher::Voucher;
+use symbolon_logins::token::Token;
+use symbolon_proxy::mask::{Mask, Masked};
+use symbolon_rotation::parse_grant;
+use symbolon_wire::rosters::Rosters;
+
+use crate::stage::base;
+
+/// Takes a JWT, or lines of JSON: its header, its claims, and a key set. No key verifies a token that nobody has signed.
+pub(crate) fn jwt(data: &[u8]) {
+    let mut lines = data.split(|byte| *byte == b'\n');
+    let mut part = || URL_SAFE_NO_PAD.encode(lines.next().unwrap_or_default());
+    let encoded = format!("{}.{}.{}", part(), part(), URL_SAFE_NO_PAD.encode([7; 64]));
+    let keys = symbolon_logins::keys::read(lines.next().unwrap_or_default()).unwrap_or_default();
+    let raw = String::from_utf8_lossy(data);
+    for token in [encoded.as_str(), &raw].into_iter().flat_map(Token::read) {
+        assert!(!token.issuer.is_empty() && token.claims.contains_key("sub"));
+        assert!(keys.iter().all(|key| !token.is_signed_by(key)));
+    }
+}
+
+/// Takes the text of a voucher, and the body of a request to a gateway. No voucher counts that nodes have not signed.
+pub(crate) fn gateway_request(data: &[u8]) {
+    symbolon_gateway::fuzzing::request(data);
+    if let Ok(voucher) = Voucher::parse(&String::from_utf8_lossy(data)) {
+        assert!(Voucher::parse(&voucher.expose()).is_ok());
+        let rosters = Rosters::since(base().roster.as_ref().clone());
+        assert!(voucher.check(&rosters, "leases/main/orders", "lease list").is_err());
+    }
+}
+
+/// Takes a line of `SHOW GRANTS`. The statement that copies the grant means the same, and names only its new account.
+pub(crate) fn show_grants(data: &[u8]) {
+    const ACCOUNT: &str = "`lease`@`%`";
+    if let Ok(Some((grant, _))) = parse_grant(&String::from_utf8_lossy(data)) {
+        let again = parse_grant(&grant.to(ACCOUNT, false)).expect("our own statement parses");
+        assert_eq!(again.map(|(again, _)| again), Some(grant));
+    }
+}
+
+/// Takes a piece size, and output around a secret. The secret never passes, however the output is cut.
+pub(crate) fn mask(data: &[u8]) {
+    const SECRET: &[u8] = b"sk_live_\"canary\"+51f0/x";
+    let Some((size, around)) = data.split_first() else {
+        return;
+    };
+    // A byte 0xff stands for the secret, and 0xfe for its beginning.
+    let expand = |byte: &u8| match byte {
+        0xff => SECRET.to_vec(),
+        0xfe => SECRET.iter().take(9).copied().collect(),
+        byte => vec![*byte],
+    };
+    let text: Vec<u8> = around.iter().flat_map(expand).collect();
+    let masked = Arc::new(Masked::new([SECRET]).0);
+    let (mut stream, mut output) = (masked.stream(Mask::Short), Vec::new());
+    for piece in text.chunks(usize::from(*size) + 1) {
+        stream.push(piece, &mut output);
+    }
+    stream.finish(&mut output);
+    assert!(output.windows(SECRET.len()).all(|window| window != SECRET));
+}

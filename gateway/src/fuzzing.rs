@@ -1,0 +1,15 @@
+//! The fuzzing target for the bodies of requests. It panics if a property does not hold.
+
+use symbolon_rotation::password::Password;
+
+use crate::messages::{Asked, LeaseId};
+
+/// An accepted lease id has one spelling, and an account name that SQL and Redis take without quoting.
+pub fn request(body: &[u8]) {
+    let Ok(Asked { lease_id, .. }) = serde_json::from_slice::<Asked<Password>>(body) else {
+        return;
+    };
+    assert!(lease_id.id.to_string().bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    assert_eq!(lease_id.creds().matches('/').count(), 4);
+    assert_eq!(LeaseId::try_from(String::from(lease_id.clone())), Ok(lease_id));
+}

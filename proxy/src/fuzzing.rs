@@ -1,0 +1,41 @@
+//! The fuzzing target for a program's requests. It panics if a property does not hold.
+
+use http::{HeaderName, HeaderValue, Request, header};
+
+use crate::host::{HTTPS, Target};
+use crate::request;
+
+/// Takes lines: the tunnel's target, the request's target, then header fields. Whatever a request says, it goes to the
+/// tunnel's host, without the parameter that holds a key, and without hop-by-hop fields.
+pub fn request(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let mut lines = text.lines();
+    let Ok(target) = Target::parse(lines.next().unwrap_or_default(), HTTPS) else {
+        return;
+    };
+    assert!(Target::parse(&target.to_string(), HTTPS).is_ok_and(|again| again == target));
+    let Ok(request) = Request::builder().uri(lines.next().unwrap_or("/")).body(()) else {
+        return;
+    };
+    let (mut parts, ()) = request.into_parts();
+    for (name, value) in lines.filter_map(|line| line.split_once(':')).take(100) {
+        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_str(value.trim())) {
+            parts.headers.append(name, value);
+        }
+    }
+    if request::names(&parts, &target).is_err() {
+        return;
+    }
+    request::strip_connection(&mut parts.headers);
+    assert!(!parts.headers.contains_key(header::PROXY_AUTHORIZATION));
+    if let Ok(address) = request::address(&parts.uri, &target, |name| name == "key") {
+        assert_eq!(address.authority().map(ToString::to_string), Some(target.to_string()));
+        assert!(
+            address
+                .query()
+                .unwrap_or_default()
+                .split('&')
+                .all(|pair| !pair.starts_with("key="))
+        );
+    }
+}
