@@ -55,7 +55,7 @@ async fn each_error_names_the_step_that_helps() {
 async fn a_program_restarts_with_its_own_purpose_and_only_for_another_value() {
     let world = World::with_a_bot().await;
     world.put("prod/app/key", b"first");
-    let policy = r#"permit(principal is Agent, action, resource) when { context.statedPurpose == "INC-7" };
+    let policy = r#"permit(principal is Agent, action == Action::"read", resource) when { context.statedPurpose == "INC-7" };
         permit(principal is Agent, action in [Action::"list", Action::"readMetadata"], resource);"#;
     std::fs::write(world.path("policies/on-call.cedar"), policy).unwrap();
     world.ok(&["policy", "apply", "policies"]);

@@ -324,11 +324,10 @@ async fn the_log_of_a_working_node_is_saved_and_clients_accept_a_restored_cluste
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_restored_from_before_two_replacements_learns_of_them_from_strangers() {
     let mut world = World::with(Spec::default()).await;
-    let disk = world.cluster.paths().data(2);
-    world.cluster.stop(2).await.unwrap();
-    copy(&disk, &disk.with_extension("kept"));
-    world.cluster.start(2).unwrap();
-    until_ready(&world, 2).await;
+    let paths = world.cluster.paths();
+    let (disk, config, token) = (paths.data(2), paths.config(2), paths.softhsm_conf(2));
+    let program = format!("SOFTHSM2_CONF={token:?} {:?}", world.cluster.binaries().node);
+    world.ends(0, &format!("{program} backup --config {config:?} --to 2.tar"));
     for (old, new) in [(3, 4), (1, 5)] {
         world.cluster.burn(old).unwrap();
         let entry = newcomer(&mut world, new, &format!("local-{old}")).await;
@@ -336,13 +335,7 @@ async fn a_node_that_is_restored_from_before_two_replacements_learns_of_them_fro
     }
     world.cluster.kill(2).unwrap();
     std::fs::remove_dir_all(&disk).unwrap();
-    copy(&disk.with_extension("kept"), &disk);
-    eventually("node 2 serves", async || {
-        // As systemd does: a node that finds a later boot of its own in the log ends once.
-        if !world.cluster.runs(2).unwrap() {
-            world.cluster.start(2).unwrap();
-        }
-        world.cluster.ready(2).await.unwrap_or(false)
-    })
-    .await;
+    world.ends(0, &format!("{program} restore --config {config:?} --from 2.tar"));
+    world.cluster.start(2).unwrap();
+    until_ready(&world, 2).await;
 }
