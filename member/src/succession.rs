@@ -115,7 +115,7 @@ pub(crate) async fn propose(
     Ok(submitted)
 }
 
-/// Returns whether this roster is in force already, or waits for its nodes: its sender did not get the first answer.
+/// Returns whether this roster is the current one, or waits for its nodes: its sender did not get the first answer.
 fn is_logged(member: &Member, step: &v1::RosterStep) -> bool {
     let hash = step.roster.as_ref().map(|roster| roster_hash(&roster.body));
     let waiting = member.shown.load().successor.as_ref().map(|next| next.roster.hash);

@@ -16,13 +16,13 @@ pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash)
     let (version, options) = (member.roster.version, Options::default());
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let strangers = peers.take_strangers();
+        let unknown_peers = peers.take_unknown_peers();
         if member.log_moves() {
             continue;
         }
         let others = member.roster.nodes.iter().filter(|node| node.index != member.node);
         let hosts = others.map(|node| node.address.clone());
-        let hosts = hosts.chain(strangers.iter().map(ToString::to_string)).collect();
+        let hosts = hosts.chain(unknown_peers.iter().map(ToString::to_string)).collect();
         // An error is the usual case: the others are down, or know no later roster.
         let Ok(rosters) = later_rosters(&Endpoint::new(hosts, genesis), Some(version), &options).await else {
             continue;

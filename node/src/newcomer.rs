@@ -95,7 +95,7 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
     Ok(Some(found))
 }
 
-/// Proves this node's identity to whoever connects, and does nothing else. `symbolon node replace` tries its address so.
+/// Proves this node's identity to any client, and does nothing else. `symbolon node replace` uses it to check the address.
 fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunError> {
     let identity = VerifyingKey::parse(&token.root.public_key(&token.identity)?).map_err(|_| RunError::BootKeys)?;
     let leaf = run::leaf_since(0, &identity, token, &SigningKey::generate(&mut rng()?))?;

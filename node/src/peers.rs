@@ -36,7 +36,7 @@ const LEAD: Duration = Duration::from_millis(250);
 const HELLO_BYTES_MAX: usize = 256 * 1024;
 
 /// Most addresses of unknown nodes that are remembered.
-const STRANGERS_MAX: usize = 8;
+const UNKNOWN_PEERS_MAX: usize = 8;
 
 /// One other node.
 struct Peer {
@@ -73,7 +73,7 @@ pub(crate) struct Peers {
     /// Hosts at which nodes may be that have moved.
     elsewhere: Vec<String>,
     /// Where connections came from that claimed to be of a node which the roster does not name.
-    strangers: std::sync::Mutex<BTreeSet<SocketAddr>>,
+    unknown_peers: std::sync::Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Peers {
@@ -111,7 +111,7 @@ impl Peers {
             came_from: std::sync::Mutex::default(),
             moved: std::sync::Mutex::default(),
             elsewhere,
-            strangers: std::sync::Mutex::default(),
+            unknown_peers: std::sync::Mutex::default(),
         };
         (peers, refusals)
     }
@@ -127,16 +127,16 @@ impl Peers {
     }
 
     /// Remembers the address of an unknown node: it may have joined under a roster that this node has missed.
-    pub(crate) fn note_stranger(&self, address: SocketAddr) {
-        let mut strangers = lock(&self.strangers);
-        if strangers.len() < STRANGERS_MAX {
-            strangers.insert(address);
+    pub(crate) fn note_unknown_peer(&self, address: SocketAddr) {
+        let mut unknown_peers = lock(&self.unknown_peers);
+        if unknown_peers.len() < UNKNOWN_PEERS_MAX {
+            unknown_peers.insert(address);
         }
     }
 
     /// Returns the addresses of unknown nodes since the last call.
-    pub(crate) fn take_strangers(&self) -> BTreeSet<SocketAddr> {
-        std::mem::take(&mut lock(&self.strangers))
+    pub(crate) fn take_unknown_peers(&self) -> BTreeSet<SocketAddr> {
+        std::mem::take(&mut lock(&self.unknown_peers))
     }
 
     /// Passes steps to a later roster on to the member, which verifies them.

@@ -300,7 +300,7 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     };
     let claimed = member.roster.nodes.iter().find(|node| certified(&node.identity));
     let Some(claimed) = claimed.map(|node| node.index) else {
-        server.peers.note_stranger(connection.remote_address());
+        server.peers.note_unknown_peer(connection.remote_address());
         return refuse();
     };
     let _place = server.guests.peer(claimed, connection);

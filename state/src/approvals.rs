@@ -32,7 +32,7 @@ pub struct Given {
     pub approval: v1::Approval,
     /// As registered now. The approver of a refusal may be suspended or expired; all others are live.
     pub approver: Subject,
-    /// The feature level in force, which selects the rules for counting it.
+    /// The current feature level, which selects the rules for counting it.
     level: u32,
 }
 

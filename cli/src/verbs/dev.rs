@@ -116,7 +116,7 @@ fn default_folder() -> Result<PathBuf, Error> {
     Ok(base.join("symbolon/dev-cluster"))
 }
 
-/// Asks on a terminal before a cluster is deleted. Scripts go on without a question.
+/// Asks on a terminal before a cluster is deleted. Scripts are not asked.
 fn confirm_deletion(folder: &Path) -> Result<(), Error> {
     use std::io::IsTerminal as _;
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {

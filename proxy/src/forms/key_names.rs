@@ -6,7 +6,7 @@ pub(crate) const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pa
 /// What a word at the end of a name says about the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// It is a key, also if the word is the end of a longer one (`GHTOKEN`).
+    /// It is a key, even if the word is the end of a longer one (`GHTOKEN`).
     Suffix,
     /// It is a key if the word stands alone (`API_KEY`, but not `HOTKEY`).
     Word,

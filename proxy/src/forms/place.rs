@@ -43,7 +43,7 @@ impl Place {
                 .split('/')
                 .any(|folder| among(words, &folder.replace(['_', '-'], "")))
         };
-        // Whoever tries an example puts real keys into these.
+        // People who try an example put real keys into these.
         let is_personal = [".env", ".dev.vars"].contains(&name) || Self::is_dotenv(path) && ending == "local";
         match () {
             () if (is_in(TESTS) || has(folders, "suite testsuite vectors")) && !is_personal => Self::Tests,

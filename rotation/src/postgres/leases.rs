@@ -24,7 +24,7 @@ impl Leases for Postgres {
     }
 
     async fn has_admin_rights(&mut self, account: &str) -> Result<bool, Trouble> {
-        // Whoever can run programs or write files as the server can become a superuser.
+        // An account that can run programs or write files as the server can become a superuser.
         let query = format!(
             "SELECT FROM pg_roles a WHERE (a.rolsuper OR a.rolcreaterole \
              OR a.rolname IN ('pg_execute_server_program', 'pg_write_server_files')) \

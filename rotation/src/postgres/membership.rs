@@ -4,7 +4,7 @@
 //! therefore be locked out as soon as any of them joins a group such as `rds_iam`. So the managing account joins only the
 //! accounts that it rotates or lends, when they are added.
 //!
-//! Up to PostgreSQL 15, `CREATEROLE` lets it join by itself. From 16 on, only a member with the admin option can let it in, and
+//! Up to PostgreSQL 15, `CREATEROLE` lets it join without help. From 16 on, only a member with the admin option can let it in, and
 //! the admin's password is not stored. A second account, the *grantor*, holds that option for all ordinary logins. It is used
 //! only to join, so if it is locked out, rotations and leases continue.
 

@@ -10,7 +10,7 @@ use super::scope::Scope;
 use crate::failure::Error;
 use crate::verbs::access::{TENANT, rules};
 
-/// A new policy, and what is in force beside it.
+/// A new policy, and the active policies.
 pub(super) struct Review<'a> {
     pub(super) policies: &'a PolicySet,
     /// The name of the new policy's file, which replaces a file of the same name.

@@ -334,7 +334,7 @@ pub(super) async fn undo(given: &FilePath, settings: &Settings) -> Result<(), Er
             ))
         })
         .collect();
-    // With the mark, the same `run` goes on working.
+    // With the mark, the same `run` keeps working.
     let mark = format!("{MARK}{}", file.line_end());
     let text = file.with(if is_marked(&file.text) { "" } else { &mark }, &changes);
     same_variables(&text, &file.text, secrets)?;

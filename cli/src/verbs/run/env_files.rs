@@ -50,10 +50,10 @@ impl EnvFiles {
                 .apis
                 .retain(|api| run.proxied.apis.iter().all(|closer| closer.name() != api.name()));
             for (earlier, _) in &mut all {
-                let is_proxied = |name: &String| named.proxied.iter().any(|one| one.name == *name);
+                let is_proxied = |name: &String| named.proxied.iter().any(|variable| variable.name == *name);
                 earlier
                     .variables
-                    .retain(|one| !named.plain.contains(&one.name) && !is_proxied(&one.name));
+                    .retain(|variable| !named.plain.contains(&variable.name) && !is_proxied(&variable.name));
             }
             all.push((named, Agreed::of(file, settings)?));
         }
@@ -74,22 +74,26 @@ impl EnvFiles {
 
     /// The secrets that the files add, once the user has agreed. References yield to all that the user gives in other ways.
     pub(super) fn agreed(self, run: &Run, of_folders: &BTreeMap<String, Path>) -> Result<(Named, Plain), Error> {
-        let is_asked = |one: &Binding| {
+        let is_asked = |variable: &Binding| {
             run.given
                 .env
                 .iter()
                 .chain(&run.given.files)
-                .any(|asked| asked.name == one.name)
+                .any(|asked| asked.name == variable.name)
         };
         let (mut all, mut plain) = (Named::default(), Plain::default());
         for (mut named, mut agreed) in self.0 {
             if named.text.is_some() {
-                plain
-                    .referring
-                    .extend(named.variables.iter().chain(&named.proxied).map(|one| one.name.clone()));
-                named
-                    .variables
-                    .retain(|one| !is_asked(one) && !of_folders.contains_key(&one.name) && !stays_set(&one.name));
+                plain.referring.extend(
+                    named
+                        .variables
+                        .iter()
+                        .chain(&named.proxied)
+                        .map(|variable| variable.name.clone()),
+                );
+                named.variables.retain(|variable| {
+                    !is_asked(variable) && !of_folders.contains_key(&variable.name) && !stays_set(&variable.name)
+                });
             }
             // Taking the mark out of a file must not be a way around the question.
             if named.text.is_some() || !agreed.consents.is_empty() {
@@ -101,7 +105,7 @@ impl EnvFiles {
                     named
                         .variables
                         .iter()
-                        .filter(|one| !is_asked(one))
+                        .filter(|variable| !is_asked(variable))
                         .map(Binding::line)
                         .chain(apis),
                 )?;
@@ -136,8 +140,15 @@ fn warn_of_local_file(file: &FilePath, named: &Named) {
     let (Ok(own), Ok(locals)) = (variables(text), small_text(&local).and_then(|text| variables(&text))) else {
         return;
     };
-    let differs = |local: &&Variable| own.iter().any(|one| one.name == local.name && one.value != local.value);
-    let names: Vec<&str> = locals.iter().filter(differs).map(|one| one.name.as_str()).collect();
+    let differs = |local: &&Variable| {
+        own.iter()
+            .any(|variable| variable.name == local.name && variable.value != local.value)
+    };
+    let names: Vec<&str> = locals
+        .iter()
+        .filter(differs)
+        .map(|variable| variable.name.as_str())
+        .collect();
     if !names.is_empty() {
         say(&format!(
             "warning: {0} no longer overrides {1}; if it should, add --env-file {0}",
@@ -177,14 +188,16 @@ impl Plain {
         };
         let mut files_with = BTreeMap::<String, usize>::new();
         for text in &self.texts {
-            for name in BTreeSet::from_iter(parse(text, Vec::new()).into_iter().map(|one| one.name)) {
+            for name in BTreeSet::from_iter(parse(text, Vec::new()).into_iter().map(|variable| variable.name)) {
                 *files_with.entry(name).or_default() += 1;
             }
         }
         let whole = Zeroizing::new(Vec::from_iter(self.texts.iter().map(|text| text.as_str())).join("\n"));
         let mut overridden = parse(&whole, set());
-        overridden.retain(|one| files_with.get(&one.name) > Some(&1));
-        let copies = overridden.iter().map(|one| Variable::new(&one.name, &one.value));
+        overridden.retain(|variable| files_with.get(&variable.name) > Some(&1));
+        let copies = overridden
+            .iter()
+            .map(|variable| Variable::new(&variable.name, &variable.value));
         let others = parse(&whole, set().into_iter().chain(copies).collect());
         overridden.extend(others);
         overridden
@@ -212,20 +225,20 @@ impl Plain {
             };
             has.iter().map(variable).collect()
         };
-        for one in self.variables(set) {
-            if let Some(unset) = &one.unset {
+        for variable in self.variables(set) {
+            if let Some(unset) = &variable.unset {
                 say(&format!(
                     "warning: {} keeps ${{{unset}}}, which is not set; ${{{unset}:-}} puts nothing there",
-                    one.name
+                    variable.name
                 ));
             }
-            if is_apart && one.name.starts_with("LD_") {
+            if is_apart && variable.name.starts_with("LD_") {
                 say(&format!(
                     "warning: {} of a file would act before anything is hidden, and is left out; set it yourself",
-                    one.name
+                    variable.name
                 ));
-            } else if !guard.owns(&one.name) {
-                command.env(&one.name, guard.text(one.value.to_string()));
+            } else if !guard.owns(&variable.name) {
+                command.env(&variable.name, guard.text(variable.value.to_string()));
             }
         }
     }

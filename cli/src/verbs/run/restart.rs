@@ -1,4 +1,4 @@
-//! `--restart`: the command starts anew once one of its values has changed, or one of its leases is over.
+//! `--restart`: restarts the command when one of its values changes, or one of its leases ends.
 
 use std::convert::Infallible;
 use std::future::Future;
