@@ -15,6 +15,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use symbolon_devcluster::Spec;
 use symbolon_faults::ClockShim;
 
+use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 /// Events between two power cuts beside the changes of nodes, and power cuts.
@@ -204,7 +205,8 @@ impl Town {
                 self.told.join("\n")
             );
             self.supervise();
-            let identity = self.some(1).remove(0);
+            // Not a random operator: how often this loop runs depends on timing, and must not change a seed's events.
+            let identity = self.operators.values().next().unwrap().clone();
             let told = text(&self.run(&identity, &["status"]).stderr);
             if told != last {
                 self.note(format!("  status: {}", told.trim_end()));
@@ -232,11 +234,18 @@ impl Town {
             } else if told.contains("is booting") && told.contains("start node") {
                 // The repair ends: nothing else lets the others go on.
                 self.broken.clear();
-            } else if !PASSING.iter().any(|passing| told.contains(passing)) {
+            } else if !self.awaits_start(&told) && !PASSING.iter().any(|passing| told.contains(passing)) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    /// Returns whether `status` misses a node that was started and does not listen yet.
+    fn awaits_start(&self, status: &str) -> bool {
+        let is_starting =
+            |node| !self.broken.contains(node) && status.contains(&format!("node {node} gives no answer"));
+        self.world.cluster.nodes().iter().any(is_starting)
     }
 
     /// Puts another operator, or another key of the same one, in an operator's place.
@@ -395,6 +404,11 @@ impl Town {
             NodeChange::Moves => {
                 self.world.cluster.stop(node).await.unwrap();
                 self.world.cluster.rehouse(node).unwrap();
+                self.supervise();
+                let operator = self.operators.values().next().unwrap();
+                let too_early =
+                    async || text(&self.run(operator, &["node", "move"]).stderr).contains("ceremony unseal");
+                eventually("node move asks to unseal the node first", too_early).await;
                 self.follow().await;
                 self.change_nodes(&["move"]);
             }

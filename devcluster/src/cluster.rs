@@ -217,7 +217,7 @@ impl Cluster {
             path: path.clone(),
             source,
         };
-        let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
+        let free = crate::create::free(UdpSocket::bind).and_then(|socket| socket.local_addr());
         let (free, config) = (free.map_err(file)?, fs::read_to_string(&path).map_err(file)?);
         let mut nodes = self.description.nodes.iter_mut();
         let made = nodes

@@ -311,7 +311,7 @@ const PORTS: std::ops::Range<u16> = 10_240..32_768;
 const PORT_ATTEMPTS: usize = 100;
 
 /// Binds a random free port.
-fn free<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
+pub(crate) fn free<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
     let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", rand::random_range(PORTS))));
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for attempt in attempts {

@@ -173,6 +173,10 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     let mut moved = 0;
     for entry in &mut nodes {
         let answer = answers.iter().find(|(node, _)| u32::from(*node) == entry.index);
+        if answer.is_some_and(|(_, answer)| answer.as_ref().is_err_and(|error| error.code == Code::Sealed)) {
+            let message = format!("node {} is sealed, and every node must sign", entry.index);
+            return Err(usage(message).next("symbolon ceremony unseal, then this command again"));
+        }
         let Some((_, Ok(status))) = answer else {
             let told = format!("node {} gives no answer, and every node must sign", entry.index);
             return Err(usage(told).next("start it, or replace it: symbolon node replace NODE"));
