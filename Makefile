@@ -69,11 +69,12 @@ test: sabotaged
 	$(TEST)
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
-# from PyPI and npm. Then ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
+# from PyPI and npm. Then .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
 test-clients: build
 	target/debug/symbolon run --check
 	clients/run
 	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/tools
+	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/loaders
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/settings
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/popular
 	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/conformance
