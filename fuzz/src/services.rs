@@ -25,10 +25,15 @@ pub(crate) fn jwt(data: &[u8]) {
     }
 }
 
-/// Takes the text of a voucher, and the body of a request to a gateway. No voucher counts that nodes have not signed.
+/// Takes the body of a request to a gateway, the text of a voucher, or a voucher's parts before they are encoded: a receipt's
+/// JSON and its audit entry, on alternating lines. No voucher counts that nodes have not signed.
 pub(crate) fn gateway_request(data: &[u8]) {
     symbolon_gateway::fuzzing::request(data);
-    if let Ok(voucher) = Voucher::parse(&String::from_utf8_lossy(data)) {
+    let lines = data.split(|byte| *byte == b'\n');
+    let lines: Vec<String> = lines.map(|line| URL_SAFE_NO_PAD.encode(line)).collect();
+    let parts: Vec<String> = lines.chunks(2).map(|part| part.join(".")).collect();
+    let (encoded, raw) = (parts.join("~"), String::from_utf8_lossy(data));
+    for voucher in [encoded.as_str(), &raw].into_iter().flat_map(Voucher::parse) {
         assert!(Voucher::parse(&voucher.expose()).is_ok());
         let rosters = Rosters::since(base().roster.as_ref().clone());
         assert!(voucher.check(&rosters, "leases/main/orders", "lease list").is_err());
