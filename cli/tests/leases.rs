@@ -254,6 +254,23 @@ async fn the_first_lease_works_as_the_page_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn adding_a_database_again_joins_the_accounts_that_its_roles_lend() {
+    let (server, world) = (Server::start().await, World::with_a_bot().await);
+    world.add_database("main", &url(&server), "gw");
+    // This is what a restored dump of the roles does to the membership.
+    let again = "ALTER ROLE shop RENAME TO old_shop; CREATE ROLE shop LOGIN";
+    server.run("admin", "admin", again).await;
+    world.ends(0, &format!("symbolon database add main {} @admin", url(&server)));
+
+    let memberships = "SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members \
+                       WHERE pg_get_userbyid(member) LIKE 'symbolon%' AND pg_get_userbyid(roleid) LIKE '%shop'";
+    let admin = server.client("admin", "admin").await.unwrap();
+    let rows = admin.query(memberships, &[]).await.unwrap();
+    let accounts: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
+    assert_eq!(accounts, ["shop"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
     let (server, world) = (Server::start().await, World::with_a_bot().await);
     for gateway in ["gw-1", "gw-2"] {

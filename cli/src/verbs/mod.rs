@@ -35,6 +35,7 @@ pub(crate) mod node;
 mod node_checks;
 mod node_roster;
 pub(crate) mod notify;
+mod notify_files;
 pub(crate) mod operators;
 pub(crate) mod policy;
 mod policy_files;

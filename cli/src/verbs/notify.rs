@@ -18,6 +18,7 @@ use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 
+use super::notify_files;
 use crate::failure::{Error, file, local, usage};
 use crate::output::{printable, say};
 use crate::session::connect_for_long;
@@ -285,47 +286,6 @@ impl Receiver {
     }
 }
 
-/// Returns where a sandboxed service has the file `kept`.
-fn place_in(sandbox: &Sandbox, kept: &Path) -> PathBuf {
-    sandbox
-        .state_folder()
-        .join("symbolon")
-        .join(kept.file_name().unwrap_or_default())
-}
-
-/// Takes over the place and the unsent events of a service that has run in a sandbox since.
-fn move_back(sandboxed: &Path, kept: &Path) -> Result<(), Error> {
-    let written = |path: &Path| {
-        path.symlink_metadata()
-            .ok()
-            .filter(|about| about.is_file())?
-            .modified()
-            .ok()
-    };
-    if written(sandboxed) <= written(kept) {
-        return Ok(());
-    }
-    let place = std::fs::read(sandboxed).map_err(|error| file(sandboxed, &error))?;
-    replace_file(kept, &place, Readers::Owner)
-}
-
-/// Moves the service's files into its own folder. Returns where it keeps its place, and where it writes its metrics.
-fn move_into(sandbox: &Sandbox, kept: &Path, metrics: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>), Error> {
-    let folder = sandbox.state_folder();
-    let own = place_in(sandbox, kept);
-    // systemd gives a folder of root, with all in it, to the service's user.
-    if kept.exists() && !folder.exists() {
-        let place = std::fs::read(kept).map_err(|error| file(kept, &error))?;
-        replace_file(&own, &place, Readers::Owner)?;
-    }
-    let Some(metrics) = metrics else { return Ok((own, None)) };
-    let (target, link) = (folder.join("metrics.prom"), metrics.with_extension("new-link"));
-    std::os::unix::fs::symlink(&target, &link)
-        .and_then(|()| std::fs::rename(&link, metrics))
-        .map_err(|error| file(metrics, &error))?;
-    Ok((own, Some(target)))
-}
-
 async fn install(
     client: &Client,
     receiver: &Receiver,
@@ -355,7 +315,7 @@ async fn install(
         programs: Vec::from_iter(receiver.run.clone()),
         ..Sandbox::default()
     };
-    let sandbox_place = place_in(&sandbox, kept);
+    let state_folder = sandbox.state_folder();
     let sandbox = systemd.confine(&unit, sandbox, no_sandbox)?;
     let hello = Event {
         id: hex::encode(rand::random::<[u8; 8]>()),
@@ -369,10 +329,10 @@ async fn install(
     };
     receiver.send(client, &hello).await.map_err(|failure| failure.error)?;
     let (kept, metrics) = match &sandbox {
-        Some(sandbox) => move_into(sandbox, kept, receiver.metrics.as_deref())?,
+        Some(_) => notify_files::move_into(&state_folder, kept, receiver.metrics.as_deref())?,
         None => {
             if !systemd.is_of_user {
-                move_back(&sandbox_place, kept)?;
+                notify_files::move_back(&state_folder, kept)?;
             }
             (kept.to_owned(), receiver.metrics.clone())
         }

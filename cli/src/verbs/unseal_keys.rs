@@ -29,7 +29,6 @@ pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<Stri
         return Ok(Vec::new());
     }
     let mut all = warnings(&nodes, &client.operators().await?);
-    let needs_no_operator = |status: &StatusReply| status.unseal.is_none() && status.build_level >= REPORTED_SINCE;
     let alone = answers
         .iter()
         .filter(|(_, answer)| answer.as_ref().is_ok_and(needs_no_operator));
@@ -37,6 +36,11 @@ pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<Stri
         format!("node {node} opens by its token alone, unlike others: set unseal = \"quorum\" in its node.toml, and restart it")
     }));
     Ok(all)
+}
+
+/// Returns whether a node is known to be set up without unseal keys.
+fn needs_no_operator(status: &StatusReply) -> bool {
+    status.unseal.is_none() && status.build_level >= REPORTED_SINCE
 }
 
 /// Returns the nodes that operators are to unseal, but which their tokens alone still open.
@@ -190,6 +194,16 @@ mod tests {
             identity_signatures: 2,
             head: [0; 32],
         }
+    }
+
+    #[test]
+    fn a_build_that_does_not_report_its_keys_is_not_said_to_have_none() {
+        let without_keys = |build_level| StatusReply {
+            build_level,
+            ..StatusReply::default()
+        };
+        assert!(!needs_no_operator(&without_keys(8)));
+        assert!(needs_no_operator(&without_keys(9)));
     }
 
     fn keys(generation: u64, holders: &[&str], confirmed: &[&str]) -> UnsealStatus {

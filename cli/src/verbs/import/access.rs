@@ -137,10 +137,9 @@ impl Access {
 
 /// Returns why an agent is not copied: a plain registration would give it more than it has.
 fn left_out(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
-    let holds = |suspension: &v1::Suspension| suspension.until_ms == 0 || suspension.until_ms > now_ms;
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
         Some("has expired")
-    } else if agent.suspended || agent.suspensions.iter().any(holds) {
+    } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
         Some("is suspended; resume it, and import again")
     } else if agent.invited_until_ms != 0 {
         Some("was invited and has not joined; invite it again")
