@@ -7,6 +7,7 @@ use symbolon_client::{Client, Options};
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_WITHIN;
 
+use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 async fn client(world: &World) -> Client {
@@ -51,6 +52,41 @@ async fn nodes_move_one_after_another() {
     }
     let told = text(&world.run(&["status"]).stderr);
     assert!(!told.contains("has moved"), "{told}");
+}
+
+/// Returns the number of each node's last clock reading that counts for log time, as node 1 has applied it.
+async fn counted_readings(client: &Client) -> Vec<u64> {
+    let (_, status) = client.status().await.remove(0);
+    let readings = status.unwrap().readings;
+    readings.iter().map(|reading| reading.sequence).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_clocks_of_nodes_that_have_run_for_long_count_right_after_a_change_of_nodes() {
+    let mut world = World::with(Spec::default()).await;
+    let early = client(&world).await;
+    eventually("the nodes have run for a while", async || {
+        counted_readings(&early).await[0] >= 20
+    })
+    .await;
+    world.cluster.stop(3).await.unwrap();
+    world.cluster.rehouse(3).unwrap();
+    world.cluster.start(3).unwrap();
+    world.cluster.wait_ready(READY_WITHIN).await.unwrap();
+    world.ok(&["node", "move", "--yes"]);
+
+    // Node 3 has just started, so its readings serve as the measure of time.
+    let program = client(&world).await;
+    let before = counted_readings(&program).await;
+    eventually("node 3 makes readings", async || {
+        counted_readings(&program).await[2] >= before[2] + 5
+    })
+    .await;
+    let after = counted_readings(&program).await;
+    assert!(
+        after[0] > before[0] && after[1] > before[1],
+        "{before:?}, then {after:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

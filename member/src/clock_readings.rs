@@ -7,6 +7,7 @@ use crate::submit;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_crypto::provider::Verify;
 use symbolon_state::entry::Kind;
@@ -20,7 +21,7 @@ const TICK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn work(member: Arc<Member>) {
     let mut every = tokio::time::interval(TICK_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let (mut apart, mut sequence) = (false, 0);
+    let mut apart = false;
     loop {
         every.tick().await;
         if member.standing().refusal().is_some() {
@@ -35,7 +36,7 @@ pub(crate) async fn work(member: Arc<Member>) {
                 None => tracing::warn!("this node's clock agrees with the others again"),
             }
         }
-        sequence += 1;
+        let sequence = member.reading_sequence.fetch_add(1, Ordering::Relaxed) + 1;
         let Ok(signature) = member.boot.signing.sign(&signer.tick(sequence, time_ms)) else {
             tracing::error!("a clock reading cannot be signed");
             continue;

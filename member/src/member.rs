@@ -247,6 +247,8 @@ pub struct Member {
     pub(crate) following: Following,
     /// Newest clock readings of all nodes.
     pub(crate) readings: Mutex<Readings>,
+    /// The number of this boot's last clock reading. The log ignores a reading whose number is not higher.
+    pub(crate) reading_sequence: AtomicU64,
     /// Which fragments it has.
     pub(crate) holdings: Holdings,
     /// What hides its parts when it helps others to theirs.

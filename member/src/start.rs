@@ -254,9 +254,9 @@ impl Member {
         let begun = Arc::new(Epochs::of(&begun)?);
         let machine = NodeMachine::new(begun, Arc::clone(&checks), Arc::clone(&shown), effects);
         let mut machine = machine.recording(deeds, Arc::clone(&host));
-        let mut bars = None;
+        let (mut bars, mut reading_sequence) = (None, 0);
         if let Some(legacy) = legacy {
-            bars = legacy.bars;
+            (bars, reading_sequence) = (legacy.bars, legacy.reading_sequence);
             machine = machine.continuing(legacy.changes);
         }
         let changes = machine.changes();
@@ -339,6 +339,7 @@ impl Member {
             mark_wanted,
             boots_seen,
             readings: Mutex::default(),
+            reading_sequence: AtomicU64::new(reading_sequence),
             holdings: Holdings::default(),
             masks,
             counters: Counters::default(),

@@ -10,6 +10,7 @@ use crate::submit;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_consensus::{Durability, Standpoint};
 use symbolon_crypto::provider::{AwsLc, Provider};
@@ -38,6 +39,8 @@ pub struct Legacy {
     pub(crate) bars: Option<Standpoint>,
     /// The latest changes, for watches, until this log index.
     pub(crate) changes: (Arc<Changes>, u64),
+    /// The number of its last clock reading.
+    pub(crate) reading_sequence: u64,
 }
 
 /// The newest rosters that a store knows of: those of its state, and those that others have shown. `begun` are those that the
@@ -266,6 +269,7 @@ impl Member {
         let legacy = Legacy {
             bars: self.consensus.bars(),
             changes: (Arc::clone(&self.changes), self.shown.load().applied),
+            reading_sequence: self.reading_sequence.load(Ordering::Relaxed),
         };
         Ok((rosters, boot, legacy))
     }
