@@ -211,8 +211,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             }
             std::fs::write(&out, entry).map_err(|reason| format!("{}: {reason}", out.display()))?;
             tell(&format!(
-                "wrote {}; pass it to: symbolon init --node {}\n",
-                out.display(),
+                "wrote {0}; pass it to: symbolon init --node {0}, or in place of a lost node: symbolon node replace NODE {0}\n",
                 out.display()
             ))?;
         }
