@@ -4,7 +4,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use crate::failure::{Error, file, local};
+use crate::failure::{Error, file, local, usage};
 
 const UTF8: &[u8] = &[0xef, 0xbb, 0xbf];
 const LITTLE: &[u8] = &[0xff, 0xfe];
@@ -16,6 +16,17 @@ pub(crate) fn read(path: &Path) -> Result<String, Error> {
     decode(&bytes)
         .map(|text| text.as_str().to_owned())
         .ok_or_else(|| no_text(path))
+}
+
+/// Fails if lines end with a carriage return alone. They would be read as one line, which may be a comment.
+pub(crate) fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
+    if text.matches('\r').count() > text.matches("\r\n").count() {
+        return Err(
+            usage(format!("lines of {} end with a carriage return alone", path.display()))
+                .next("save it with the line ends of Unix or Windows"),
+        );
+    }
+    Ok(())
 }
 
 /// The error for a file that is not text.

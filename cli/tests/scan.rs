@@ -77,6 +77,16 @@ fn as_a_hook_scan_stops_a_commit_with_a_key_that_is_only_staged() {
 }
 
 #[test]
+fn a_hook_may_change_its_folder_and_a_file_with_an_unusual_name_can_be_accepted() {
+    says(
+        r#"git init -q; mkdir web; printf '#!/bin/sh\ncd web; symbolon scan --staged --check' >.git/hooks/pre-commit; chmod +x .git/hooks/pre-commit
+           name=$(printf 'web/a"\t\\\001b'); echo $KEY >"$name"; git add web; git commit -qm a || echo blocked $?
+           printf '%s:1\t# revoked\n' "$name" >.symbolonignore; git commit -qm a; echo accepted $?"#,
+        &["blocked 1", "accepted 0"],
+    );
+}
+
+#[test]
 fn keys_of_vendors_are_found_in_code_and_in_files_of_settings_but_public_values_are_not() {
     says(
         r#"letters() { for n in $(seq 40); do echo $n$1 | openssl dgst -sha512 -binary | base64 -w0; done | tr -dc "${2:-A-Za-z0-9}" | cut -c-$1; }

@@ -28,8 +28,10 @@ impl Accepted {
                 Ok(about) if about.is_file() && about.len() <= CONFIG_BYTES_MAX => crate::text::read(&path)?,
                 Ok(_) => return Err(local(format!("{} is no plain file, or too large", path.display()))),
             };
+            crate::text::check_line_ends(&text, &path)?;
             for (number, line) in (1..).zip(text.lines()) {
-                let line = line.split(" #").next().unwrap_or_default().trim();
+                let line = line.split(" #").flat_map(|rest| rest.split("\t#")).next();
+                let line = line.unwrap_or_default().trim();
                 if line.is_empty() || line.starts_with('#') {
                     continue;
                 }

@@ -357,7 +357,7 @@ impl Findings {
         }
         if all.iter().any(|one| one.first.is_some() && !one.is_accepted_in_git) {
             sum += &format!(
-                "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}",
+                "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}; -o yaml shows each commit",
                 accepted::FILE
             );
         }

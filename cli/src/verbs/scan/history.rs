@@ -172,9 +172,29 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
     Read { commits, failure }
 }
 
+/// Reads a name in a patch. Git puts unusual ones in quotes, with the escapes of C.
 fn unquoted(name: &[u8]) -> PathBuf {
-    let ([b'"', name @ .., b'"'] | name) = name.trim_ascii_end();
-    OsStr::from_bytes(name).into()
+    let [b'"', quoted @ .., b'"'] = name.trim_ascii_end() else {
+        return OsStr::from_bytes(name.trim_ascii_end()).into();
+    };
+    let (mut bytes, mut name) = (quoted.iter().copied(), Vec::new());
+    while let Some(byte) = bytes.next() {
+        let escaped = if byte == b'\\' { bytes.next() } else { None };
+        name.push(match escaped {
+            None => byte,
+            Some(first @ b'0'..=b'3') => {
+                let digits = bytes.by_ref().take(2);
+                digits.fold(first & 7, |value, digit| value << 3 | digit & 7)
+            }
+            Some(letter) => {
+                let mut controls = (7..).zip(*b"abtnvfr");
+                controls
+                    .find(|(_, known)| *known == letter)
+                    .map_or(letter, |(control, _)| control)
+            }
+        });
+    }
+    OsStr::from_bytes(&name).into()
 }
 
 fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
