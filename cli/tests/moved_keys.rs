@@ -231,6 +231,33 @@ async fn the_printed_command_gives_a_project_with_several_files_the_same_variabl
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lines_that_use_variables_of_another_file_keep_their_values_or_are_named() {
+    let world = World::with_a_bot().await;
+    let local = "HOST=localhost\nDSN=app:$DB_PASSWORD@db\nPRICE=a\\$b\n";
+    fs::write(world.path(".env.local"), local).unwrap();
+    fs::write(
+        world.path(".env"),
+        "DB_PASSWORD=canary-1\nURL=db://${HOST}\nPING=$HOST\n",
+    )
+    .unwrap();
+    let output = world.ends(0, MOVE);
+    for warning in [
+        "DSN has a $ without braces",
+        "PING has a $ without braces",
+        "PRICE has a backslash",
+    ] {
+        assert!(output.contains(warning), "{output}");
+    }
+    let run = format!("{RUN} --env-file .env.local -- printenv URL");
+    world.says(0, &run, "db://localhost");
+    world.says(
+        2,
+        &format!("tr '\\n' '\\r' <.env >old; mv old .env; {run}"),
+        "carriage return alone",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one_cluster() {
     let (world, other) = tokio::join!(World::with_a_bot(), World::with_a_bot());
     world.ends(0, &format!("echo OPENAI_API_KEY=canary-of-the-shop >.env; {MOVE}"));

@@ -36,10 +36,7 @@ impl EnvText {
         let text = text::decode(bytes.expose())
             .filter(|text| !text.contains('\0'))
             .ok_or_else(|| text::no_text(given))?;
-        if text.matches('\r').count() > text.matches("\r\n").count() {
-            return Err(usage(format!("lines of {shown} end with a carriage return alone"))
-                .next("save it with the line ends of Unix or Windows"));
-        }
+        text::check_line_ends(&text, given)?;
         let (variables, _) = dotenv::parse_beside(&text, Vec::new())
             .map_err(|error| usage(format!("{shown}: {}", error.message)).next(next))?;
         Ok(Self {
@@ -95,7 +92,8 @@ impl EnvText {
     }
 
     /// Fails if libraries differ about a value: behind `run`, the program might get another one than before.
-    pub(super) fn check_meaning(&self, variable: &Variable, moves: bool) -> Result<(), Error> {
+    /// `siblings` are the files that are loaded together with this one.
+    pub(super) fn check_meaning(&self, variable: &Variable, moves: bool, siblings: &[Self]) -> Result<(), Error> {
         // Its name would show in messages, and in a path.
         let is_random = |part: &str| {
             part.len() >= 16 && part.contains(char::is_lowercase) && part.matches(char::is_numeric).count() > 2
@@ -121,6 +119,10 @@ impl EnvText {
             )
         };
         let first = |name: &str| self.variables.iter().find(|one| one.name == name);
+        let is_defined = |name: String| {
+            let mut known = siblings.iter().chain([self]).flat_map(|file| &file.variables);
+            known.any(|variable| variable.name == name) || !name.is_empty() && std::env::var_os(name).is_some()
+        };
         // Only a line that stays can take a variable of each run's environment.
         let is_unknown = |name: String| {
             first(&name).map_or(moves, |one| {
@@ -147,16 +149,14 @@ impl EnvText {
                     "write the value as it is meant, in single quotes",
                 )
             }
-            _ if behind_dollars()
-                .map(name)
-                .any(|name| first(&name).is_some() || !name.is_empty() && std::env::var_os(name).is_some())
-                || written.contains("$(") =>
-            {
-                (
-                    "a $ without braces",
-                    "write ${NAME} for a variable, or put the value in single quotes",
-                )
-            }
+            "" if written.contains("\\$") => (
+                "a backslash before $",
+                "write the value as it is meant, in single quotes",
+            ),
+            _ if behind_dollars().map(name).any(is_defined) || written.contains("$(") => (
+                "a $ without braces",
+                "write ${NAME} for a variable, or put the value in single quotes",
+            ),
             _ if behind_dollars()
                 .filter_map(|rest| rest.strip_prefix('{'))
                 .map(name)

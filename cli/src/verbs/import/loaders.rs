@@ -1,6 +1,7 @@
 //! Finds out how a project loads its `.env` files. `run` sets every variable of its files, and loaders keep what is set, so
 //! `run` must get the same files in the same order.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use walkdir::WalkDir;
@@ -14,6 +15,10 @@ const SOURCES: [&str; 11] = [
 ];
 const SKIPPED_FOLDERS: [&str; 6] = ["node_modules", "target", "venv", "site-packages", "dist", "build"];
 const MODES: [&str; 3] = ["development", "test", "production"];
+/// Endings of `.env.*` files that no loader reads: templates, backups, and the files of encryption tools.
+const NOT_LOADED: [&str; 12] = [
+    "example", "sample", "template", "dist", "schema", "bak", "backup", "old", "orig", "swp", "vault", "keys",
+];
 
 /// The files that one way of starting the program loads. A later file overrides an earlier one.
 #[derive(Debug, PartialEq, Eq)]
@@ -78,7 +83,7 @@ impl Project {
         let mut found = self.of_framework();
         found.extend(self.sources.iter().flat_map(|(path, text)| of_source(path, text)));
         if found.is_empty() {
-            found = of_modes("most loaders; check yours", |mode| {
+            found = of_modes("most loaders; check yours", &self.modes(), |mode| {
                 [".local".to_owned(), format!(".{mode}")]
             });
         }
@@ -93,14 +98,49 @@ impl Project {
         orders
     }
 
+    /// Returns the names of the `.env.*` files that a loader may read, sorted.
+    fn loadable_files(&self) -> BTreeSet<&str> {
+        let is_loaded = |name: &&str| {
+            !NOT_LOADED
+                .iter()
+                .any(|ending| name.split('.').any(|part| part == *ending))
+        };
+        let names = self.names.iter().map(String::as_str);
+        names
+            .filter(|name| name.starts_with(".env."))
+            .filter(is_loaded)
+            .collect()
+    }
+
+    /// Returns the usual modes, and those that files are named for, such as `staging`.
+    fn modes(&self) -> Vec<&str> {
+        let mut modes = MODES.to_vec();
+        for name in self.loadable_files() {
+            let mode = name.trim_start_matches(".env.").trim_end_matches(".local");
+            if mode != "local" && !modes.contains(&mode) {
+                modes.push(mode);
+            }
+        }
+        modes
+    }
+
+    /// Returns the `.env.*` files that none of `orders` has, although something may load them beside the moved file.
+    pub(super) fn files_without_order(&self, orders: &[Order]) -> BTreeSet<&str> {
+        let mut names = self.loadable_files();
+        let has = |order: &Order, name: &str| order.files.iter().any(|file| file == name);
+        let has_base = orders.iter().any(|order| has(order, ".env"));
+        names.retain(|name| has_base && !orders.iter().any(|order| has(order, name)));
+        names
+    }
+
     fn of_framework(&self) -> Vec<Order> {
         if self.uses("next") {
             // Next.js leaves `.env.local` out of tests.
-            let local = |mode| if mode == "test" { ".test" } else { ".local" }.to_owned();
-            return of_modes("Next.js", |mode| [format!(".{mode}"), local(mode)]);
+            let local = |mode: &str| if mode == "test" { ".test" } else { ".local" }.to_owned();
+            return of_modes("Next.js", &MODES, |mode| [format!(".{mode}"), local(mode)]);
         }
         match self.uses("vite") || self.uses("vitest") {
-            true => of_modes("Vite", |mode| [".local".to_owned(), format!(".{mode}")]),
+            true => of_modes("Vite", &self.modes(), |mode| [".local".to_owned(), format!(".{mode}")]),
             false => Vec::new(),
         }
     }
@@ -133,8 +173,8 @@ impl Project {
 }
 
 /// Returns the order for each mode: `.env`, two files with the endings of `between`, and the mode's local file.
-fn of_modes(loader: &str, between: impl Fn(&'static str) -> [String; 2]) -> Vec<Order> {
-    let order = |mode| {
+fn of_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2]) -> Vec<Order> {
+    let order = |mode: &str| {
         let endings = [String::new()]
             .into_iter()
             .chain(between(mode))
@@ -146,7 +186,7 @@ fn of_modes(loader: &str, between: impl Fn(&'static str) -> [String; 2]) -> Vec<
             loader: format!("{mode}, with {loader}"),
         }
     };
-    MODES.into_iter().map(order).collect()
+    modes.iter().copied().map(order).collect()
 }
 
 fn overrides(text: &str) -> bool {
@@ -243,6 +283,16 @@ mod tests {
             "require('dotenv').config({path: ['.env.local', '.env']})",
             &[local],
         );
+    }
+
+    #[test]
+    fn a_file_of_another_mode_gets_an_order_or_is_named() {
+        let (local, all) = (".env .env.local", ".env .env.local .env.test");
+        loads(".env.staging", "", &[local, all, ".env .env.local .env.staging"]);
+        loads(".env.staging.example", "", &[local, all]);
+        let project = project("app.py", "from dotenv import load_dotenv\nload_dotenv()");
+        let unused = project.files_without_order(&project.orders(".env"));
+        assert_eq!(unused, BTreeSet::from([".env.local", ".env.test"]));
     }
 
     #[test]

@@ -113,6 +113,11 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     let name = given.file_name().unwrap_or_default().to_string_lossy();
     let orders = project.orders(&name);
     let unmarked = other_files::check(&client, given, &orders).await?;
+    for other in project.files_without_order(&orders) {
+        say(&printable(&format!(
+            "warning: no command below has {other}; where a program loads it, add --env-file {other}, or it overrides nothing"
+        )));
+    }
     for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(one, _)| one.name.as_str()))) {
         say(&format!("warning: {}", printable(&warning)));
     }
@@ -216,7 +221,7 @@ fn keys<'a>(
             _ => found.is_some() || holds_key(&one.name.replace('.', "_"), &one.value, &settings.apis),
         };
         let moves = is_key && !keep.contains(&one.name);
-        file.check_meaning(one, moves)?;
+        file.check_meaning(one, moves, &[])?;
         if let Some(remark) = file.remark(one, moves) {
             say(&format!("note: {} {remark}", one.name));
         }

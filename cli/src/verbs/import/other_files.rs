@@ -19,25 +19,34 @@ use crate::verbs::run::bindings;
 /// paths of secrets (`MODEL=openai/gpt-5`) although the cluster has none of them.
 pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Result<Vec<EnvText>, Error> {
     let names: BTreeSet<&String> = orders.iter().flat_map(|order| &order.files).collect();
+    let warn = |path: &Path, error: Error| {
+        let cause = error.message.trim_end_matches("; nothing was changed");
+        let next = error.next.as_ref().map(|next| format!("; {next}")).unwrap_or_default();
+        say(&printable(&format!(
+            "warning: check {} before you use symbolon run: {cause}{next}",
+            path.display()
+        )));
+    };
+    let read = |name| {
+        let path = given.with_file_name(name);
+        let file = EnvText::read(&path).map_err(|error| warn(&path, error)).ok()?;
+        Some((path, file))
+    };
+    let (paths, files): (Vec<PathBuf>, Vec<EnvText>) = names.into_iter().filter_map(read).unzip();
+    // The given file is checked again, because its lines may name variables of the others.
+    for (path, file) in paths.iter().zip(&files) {
+        let checks = file
+            .variables
+            .iter()
+            .map(|variable| file.check_meaning(variable, false, &files));
+        checks.filter_map(Result::err).for_each(|error| warn(path, error));
+    }
+
     let mut unmarked = Vec::new();
-    for path in names.into_iter().map(|name| given.with_file_name(name)) {
+    for (path, file) in paths.into_iter().zip(files) {
         if path.file_name() == given.file_name() {
             continue;
         }
-        let warn = |error: Error| {
-            let cause = error.message.trim_end_matches("; nothing was changed");
-            say(&printable(&format!(
-                "warning: check {} before you use symbolon run: {cause}",
-                path.display()
-            )));
-        };
-        let Ok(file) = EnvText::read(&path).map_err(warn) else {
-            continue;
-        };
-        file.variables
-            .iter()
-            .filter_map(|one| file.check_meaning(one, false).err())
-            .for_each(warn);
         let paths = bindings::of_file(&path).ok().filter(|named| named.text.is_none());
         let paths = paths.map(|named| named.variables).unwrap_or_default();
         let mut are_values = !paths.is_empty();

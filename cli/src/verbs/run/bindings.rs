@@ -80,9 +80,8 @@ pub(crate) struct Named {
     pub(super) plain: Vec<String>,
 }
 
-/// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
-/// begins a comment. A file that has the mark or a reference is a `.env` file with values.
-pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
+/// Returns the text of a file for `--env-file`.
+pub(super) fn text_of(path: &FilePath) -> Result<Zeroizing<String>, Error> {
     let length = std::fs::metadata(path).map_err(|error| file(path, &error))?.len();
     if length > CONFIG_BYTES_MAX {
         return Err(local(format!(
@@ -91,6 +90,14 @@ pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
         )));
     }
     let text = Zeroizing::new(crate::text::read(path)?);
+    crate::text::check_line_ends(text.trim_end(), path)?;
+    Ok(text)
+}
+
+/// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
+/// begins a comment. A file that has the mark or a reference is a `.env` file with values.
+pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
+    let text = text_of(path)?;
     if has_references(&text) {
         return of_text(&text, path);
     }

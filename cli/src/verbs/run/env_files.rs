@@ -13,11 +13,9 @@ use super::bindings::{self, Binding, Named};
 use super::guard::Guard;
 use crate::dotenv::{self, Variable};
 use crate::failure::Error;
-use crate::limits::CONFIG_BYTES_MAX;
 use crate::output::say;
 use crate::references::{Agreed, PREFIX};
 use crate::settings::Settings;
-use crate::values::read_limited;
 
 /// The files of a run, in their order. A later one overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(Named, Agreed)>);
@@ -39,7 +37,7 @@ impl EnvFiles {
         for (file, named) in files.iter().zip(read) {
             let mut named = match named {
                 // Beside a file with references, a project's other files need no mark.
-                Err(_) if has_references && is_of_project(file) => bindings::of_text(&small_text(file)?, file)?,
+                Err(_) if has_references && is_of_project(file) => bindings::of_text(&bindings::text_of(file)?, file)?,
                 named => named?,
             };
             if files.len() == 1 {
@@ -124,12 +122,6 @@ fn is_of_project(file: &FilePath) -> bool {
     name == ".env" || name.starts_with(".env.")
 }
 
-fn small_text(path: &FilePath) -> Result<Zeroizing<String>, Error> {
-    let open = std::fs::File::open(path).map_err(|error| crate::failure::file(path, &error))?;
-    let bytes = read_limited(open, &path.to_string_lossy(), CONFIG_BYTES_MAX as usize)?;
-    crate::text::decode(bytes.expose()).ok_or_else(|| crate::text::no_text(path))
-}
-
 /// Warns if `.env.local` has other values for variables of `.env`. The program's loader cannot apply them after `run`.
 fn warn_of_local_file(file: &FilePath, named: &Named) {
     let local = file.with_added_extension("local");
@@ -137,7 +129,10 @@ fn warn_of_local_file(file: &FilePath, named: &Named) {
         return;
     };
     let variables = |text: &str| dotenv::parse_beside(text, Vec::new()).map(|(variables, _)| variables);
-    let (Ok(own), Ok(locals)) = (variables(text), small_text(&local).and_then(|text| variables(&text))) else {
+    let (Ok(own), Ok(locals)) = (
+        variables(text),
+        bindings::text_of(&local).and_then(|text| variables(&text)),
+    ) else {
         return;
     };
     let differs = |local: &&Variable| {
@@ -186,15 +181,23 @@ impl Plain {
                 .map(|(variables, _)| variables)
                 .unwrap_or_default()
         };
-        let mut files_with = BTreeMap::<String, usize>::new();
-        for text in &self.texts {
+        // The variables whose values matter to an earlier file: it defines them too, or uses them.
+        let (mut defined, mut needed_early) = (BTreeSet::new(), BTreeSet::new());
+        for (position, text) in self.texts.iter().enumerate() {
+            let is_used_earlier = |name: &str| {
+                let uses = [format!("${{{name}}}"), format!("${{{name}:")];
+                let mut earlier = self.texts.iter().take(position);
+                earlier.any(|text| uses.iter().any(|reference| text.contains(reference)))
+            };
             for name in BTreeSet::from_iter(parse(text, Vec::new()).into_iter().map(|variable| variable.name)) {
-                *files_with.entry(name).or_default() += 1;
+                if !defined.insert(name.clone()) || is_used_earlier(&name) {
+                    needed_early.insert(name);
+                }
             }
         }
         let whole = Zeroizing::new(Vec::from_iter(self.texts.iter().map(|text| text.as_str())).join("\n"));
         let mut overridden = parse(&whole, set());
-        overridden.retain(|variable| files_with.get(&variable.name) > Some(&1));
+        overridden.retain(|variable| needed_early.contains(&variable.name));
         let copies = overridden
             .iter()
             .map(|variable| Variable::new(&variable.name, &variable.value));
