@@ -15,7 +15,6 @@ use rand::{RngExt as _, SeedableRng as _};
 use symbolon_devcluster::Spec;
 use symbolon_faults::ClockShim;
 
-use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 /// Events between two power cuts beside the changes of nodes, and power cuts.
@@ -37,12 +36,11 @@ fn free_mib(path: &Path) -> u64 {
 }
 
 /// What ends by itself.
-const PASSING: [&str; 8] = [
+const PASSING: [&str; 7] = [
     "is booting",
     "is catching up",
     "takes over the new ones",
     "releases nothing",
-    "superseded",
     "entries behind",
     "nothing can be read or written",
     "error",
@@ -221,6 +219,8 @@ impl Town {
                 config.insert("unseal".to_owned(), "quorum".into());
                 std::fs::write(&path, config.to_string()).unwrap();
                 self.world.cluster.stop(node).await.unwrap();
+            } else if let Some(node) = self.must_restart(&told) {
+                self.world.cluster.kill(node).unwrap();
             } else if told.contains("symbolon ceremony init") {
                 self.ceremony("init");
             } else if told.contains("symbolon ceremony rekey") {
@@ -239,6 +239,13 @@ impl Town {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    /// Returns the node that `status` asks to restart after a restore.
+    fn must_restart(&self, status: &str) -> Option<u16> {
+        let line = status.lines().find(|line| line.contains("restart it once"))?;
+        let mut nodes = self.world.cluster.nodes().into_iter();
+        nodes.find(|node| line.contains(&format!("node {node} is superseded")))
     }
 
     /// Returns whether `status` misses a node that was started and does not listen yet.
@@ -370,6 +377,23 @@ impl Town {
         assert!(is_done, "{}", self.told.join("\n"));
     }
 
+    /// Runs `node move` while the node that has moved is still sealed. It must say so, once that node listens.
+    fn move_too_early(&mut self) {
+        let begun = Instant::now();
+        loop {
+            self.supervise();
+            assert!(self.propose(&["move"]).is_none(), "{}", self.told.join("\n"));
+            if self
+                .told
+                .last()
+                .is_some_and(|output| output.contains("ceremony unseal"))
+            {
+                return;
+            }
+            assert!(begun.elapsed() < SOON, "{}", self.told.join("\n"));
+        }
+    }
+
     async fn node_change(&mut self, change: NodeChange) {
         self.broken.clear();
         self.follow().await;
@@ -399,16 +423,11 @@ impl Town {
                 self.world.cluster.kill(other).unwrap();
                 assert!(!self.cosign(&file), "{}", self.told.join("\n"));
                 self.world.cluster.burn(new).unwrap();
-                self.clocks.remove(&new);
             }
             NodeChange::Moves => {
                 self.world.cluster.stop(node).await.unwrap();
                 self.world.cluster.rehouse(node).unwrap();
-                self.supervise();
-                let operator = self.operators.values().next().unwrap();
-                let too_early =
-                    async || text(&self.run(operator, &["node", "move"]).stderr).contains("ceremony unseal");
-                eventually("node move asks to unseal the node first", too_early).await;
+                self.move_too_early();
                 self.follow().await;
                 self.change_nodes(&["move"]);
             }

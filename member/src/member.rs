@@ -90,7 +90,10 @@ impl Standing {
             Self::Booting(why) | Self::Sealed(why) | Self::Failed(why) => why.clone(),
             Self::Frozen(index) => format!("contradicted by other nodes at log index {index}"),
             Self::Superseded(counter) => {
-                format!("boot {counter} of this node counts instead: two processes have its keys")
+                format!(
+                    "boot {counter} of this node counts instead. If its disk was restored, restart it once; otherwise two \
+                     processes have its keys: stop the wrong one"
+                )
             }
             Self::Diverged(index) => format!(
                 "its state at log index {index} is not the one that t other nodes signed: keep its disk and compare the builds \
