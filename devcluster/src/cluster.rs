@@ -227,7 +227,12 @@ impl Cluster {
             std::mem::replace(&mut made.ports.quic, free).to_string(),
             free.to_string(),
         );
-        self.description.endpoint = self.description.endpoint.replace(&old, &new);
+        let endpoint = &mut self.description.endpoint;
+        // A node that has joined later is not in the address yet.
+        *endpoint = match endpoint.contains(&old) {
+            true => endpoint.replace(&old, &new),
+            false => endpoint.replace('?', &format!(",{new}?")),
+        };
         fs::write(&path, config.replace(&old, &new)).map_err(file)
     }
 

@@ -179,7 +179,9 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
         }
         let Some((_, Ok(status))) = answer else {
             let told = format!("node {} gives no answer, and every node must sign", entry.index);
-            return Err(usage(told).next("start it, or replace it: symbolon node replace NODE"));
+            return Err(usage(told).next(
+                "start it; if it runs at a new address, add that to --endpoint; if it is lost: symbolon node replace NODE",
+            ));
         };
         if status.address.is_empty() || status.address == entry.address {
             continue;
