@@ -29,6 +29,9 @@ const COPIED_MS: (u64, u64) = (500, 6_000);
 /// A client finds the other nodes within this time once some cannot be reached.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
+/// A replacement that takes longer has failed: it has outlasted all faults.
+const REPLACED_WITHIN: Duration = Duration::from_millis(FAULTS_MS + 120_000);
+
 /// Plays one run in a cluster that has started.
 pub(crate) async fn play(world: World) -> Report {
     let World {
@@ -133,19 +136,26 @@ async fn lose_nodes(cluster: &Arc<Cluster>, operator: &Operator, reader: &Agent)
         }
         let joining: Vec<u16> = spares.by_ref().take(replaced.len()).collect();
         if !replaced.is_empty() {
-            operator.replace(cluster, &replaced, &joining).await;
-            // A client finds new nodes through those that it knows, before these are gone too.
-            while joining
-                .iter()
-                .any(|node| reader.client().roster().node(*node).is_none())
-            {
-                // It is only to look who is there.
-                let _ = reader.client().successor().await;
-                tokio::time::sleep(FOUND_WITHIN / 10).await;
+            let replacing = replace(cluster, (operator, reader), &replaced, &joining);
+            if tokio::time::timeout(REPLACED_WITHIN, replacing).await.is_err() {
+                let detail = format!("{replaced:?} by {joining:?}: {}", describe(cluster));
+                return vec![violation("lost nodes are replaced", detail)];
             }
         }
     }
     whole(cluster).await
+}
+
+/// Replaces nodes, and waits until the reader knows the new ones.
+async fn replace(cluster: &Arc<Cluster>, (operator, reader): (&Operator, &Agent), leaving: &[u16], joining: &[u16]) {
+    operator.replace(cluster, leaving, joining).await;
+    // A client finds new nodes through those that it knows, before these are gone too.
+    let is_unknown = |node: &u16| reader.client().roster().node(*node).is_none();
+    while joining.iter().any(is_unknown) {
+        // It is only to look who is there.
+        let _ = reader.client().successor().await;
+        tokio::time::sleep(FOUND_WITHIN / 10).await;
+    }
 }
 
 async fn put_back(cluster: &Arc<Cluster>, node: u16, copies: &BTreeMap<u16, MemoryDisk>) {
@@ -166,17 +176,19 @@ async fn whole(cluster: &Cluster) -> Vec<Violation> {
     if cluster.eventually(HEALTH_WITHIN * 3, all).await {
         return Vec::new();
     }
-    let told = cluster.members().into_iter().map(|member| {
+    vec![violation("each node has its fragments again", describe(cluster))]
+}
+
+/// Says how each node stands.
+fn describe(cluster: &Cluster) -> String {
+    let describe = |member: Arc<Member>| {
         let status = status(&member);
         let (missing, unproven) = (status.fragments_missing, status.fragments_unproven);
-        let (node, state, waits) = (member.node, status.state, status.reason);
-        format!("node {node} {state} {waits}: lacks {missing} fragments, cannot prove {unproven}")
-    });
-    let told = Vec::from_iter(told).join("; ");
-    vec![violation(
-        "each node has its fragments again",
-        format!("of nodes {:?}: {told}", cluster.nodes()),
-    )]
+        let (node, state, waits, roster) = (member.node, status.state, status.reason, status.roster_version);
+        format!("node {node} {state} {waits}: roster {roster}, lacks {missing} fragments, cannot prove {unproven}")
+    };
+    let members: Vec<String> = cluster.members().into_iter().map(describe).collect();
+    format!("of nodes {:?}: {}", cluster.nodes(), members.join("; "))
 }
 
 /// Reads all secrets from each t nodes alone.

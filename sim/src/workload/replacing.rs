@@ -15,7 +15,7 @@ use symbolon_crypto::sealing::SealingKeyPair;
 use symbolon_crypto::secret::Secret;
 use symbolon_member::succession::learn;
 use symbolon_wire::Message;
-use symbolon_wire::roster::Node;
+use symbolon_wire::roster::{Node, Roster};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -32,9 +32,14 @@ impl Operator {
         });
         let waiting: Vec<_> = waiting.collect();
         let mut step = None;
-        while !joining.iter().all(|node| self.client.roster().node(*node).is_some()) {
+        let has_all = |roster: &Roster| joining.iter().all(|node| roster.node(*node).is_some());
+        while !has_all(self.client.roster()) {
             tokio::time::sleep(EVERY).await;
-            let signed = matches!(self.client.successor().await, Ok(Some(_)));
+            let signed = matches!(self.client.successor().await, Ok(Some(next)) if has_all(&next));
+            // With this answer, the client may have learned that the change is done.
+            if has_all(self.client.roster()) {
+                break;
+            }
             let given_up = lost.iter().filter(|node| signed || cluster.burnt().contains(node));
             self.go_on_without(given_up.copied().collect()).await;
             if signed {
