@@ -82,7 +82,7 @@ fn a_hook_may_change_its_folder_and_a_file_with_an_unusual_name_can_be_accepted(
         r#"git init -q; mkdir web; printf '#!/bin/sh\ncd web; symbolon scan --staged --check' >.git/hooks/pre-commit; chmod +x .git/hooks/pre-commit
            name=$(printf 'web/a"\t\\\001b'); echo $KEY >"$name"; git add web; git commit -qm a || echo blocked $?
            printf '%s:1\t# revoked\n' "$name" >.symbolonignore; git commit -qm a; echo accepted $?"#,
-        &["blocked 1", "accepted 0"],
+        &["blocked 1", "accepted 0", "outside this folder are not read"],
     );
 }
 

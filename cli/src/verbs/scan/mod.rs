@@ -69,6 +69,11 @@ pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         if !history::is_within_one(&here) {
             return Err(local("this folder is in no repository of git").next("leave out --staged"));
         }
+        if !here.join(".git").exists() {
+            crate::output::say(
+                "warning: staged files outside this folder are not read; run it in the repository's top folder",
+            );
+        }
         // A relative path stays as it is: git resolves it from the repository's top, wherever the hook has gone.
         let index = std::env::var_os("GIT_INDEX_FILE").map(PathBuf::from);
         read_staged(&here, index.as_deref(), &findings);
