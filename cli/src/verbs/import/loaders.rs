@@ -15,7 +15,7 @@ const SOURCES: [&str; 11] = [
 ];
 const SKIPPED_FOLDERS: [&str; 6] = ["node_modules", "target", "venv", "site-packages", "dist", "build"];
 const MODES: [&str; 3] = ["development", "test", "production"];
-/// Endings of `.env.*` files that no loader reads: templates, backups, and the files of encryption tools.
+/// Name parts of `.env.*` files that are taken not to be loaded: templates, backups, and the files of encryption tools.
 const NOT_LOADED: [&str; 12] = [
     "example", "sample", "template", "dist", "schema", "bak", "backup", "old", "orig", "swp", "vault", "keys",
 ];

@@ -115,7 +115,7 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     let unmarked = other_files::check(&client, given, &orders).await?;
     for other in project.files_without_order(&orders) {
         say(&printable(&format!(
-            "warning: no command below has {other}; where a program loads it, add --env-file {other}, or it overrides nothing"
+            "warning: the commands below leave out {other}; if a program loads it, add --env-file {other}, or its values will not apply"
         )));
     }
     for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(one, _)| one.name.as_str()))) {
