@@ -16,6 +16,8 @@ async fn operators_end_the_wait_for_a_lost_node() {
     world.put("prod/key", b"value");
     world.ok(&["operator", "new", "spiffe://acme/operator/eve", "--out", "eve"]);
     world.ok(&["operator", "add", "eve.pub", "--signatures", "2"]);
+    // A waiting node checks signatures against the operators that it has applied.
+    world.wait_for_replication();
 
     world.cluster.kill(3).unwrap();
     world.cluster.kill(2).unwrap();
@@ -48,6 +50,7 @@ async fn operators_end_the_wait_an_hour_later() {
         let mut world = World::with(Spec::default()).await;
         world.ok(&["policy", "apply", "policies"]);
         world.put("prod/key", b"value");
+        world.wait_for_replication();
         for node in [1, 2, 3] {
             world.cluster.kill(node).unwrap();
         }

@@ -126,6 +126,27 @@ impl World {
         assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     }
 
+    /// Waits until every node has applied what any of them has applied now. A command returns once a majority has its
+    /// change, so a node that is killed right after it may never have seen the change.
+    pub(crate) fn wait_for_replication(&self) {
+        let applied_indexes = || -> Vec<u64> {
+            let column = text(&self.run(&["status", "--field", "applied"]).stdout);
+            column.lines().filter_map(|index| index.parse().ok()).collect()
+        };
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut target = None;
+        loop {
+            let indexes = applied_indexes();
+            if indexes.len() == self.cluster.nodes().len() {
+                let target = *target.get_or_insert_with(|| *indexes.iter().max().unwrap());
+                if indexes.iter().all(|index| *index >= target) {
+                    return;
+                }
+            }
+            assert!(Instant::now() < deadline, "the nodes have applied {indexes:?}");
+        }
+    }
+
     /// Saves a change, has the second operator sign it, submits it.
     fn both_sign(&self, arguments: &[&str]) {
         let alone = self.run(arguments);

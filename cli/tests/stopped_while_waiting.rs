@@ -51,6 +51,7 @@ async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() 
     world.ok(&["policy", "apply", "policies"]);
     world.both(&["ceremony", "init", "keys.ceremony"]);
     world.both(&["ceremony", "unseal"]);
+    world.wait_for_replication();
     for node in 1..=3 {
         world.cluster.kill(node).unwrap();
     }
