@@ -18,27 +18,27 @@ demo-agent: setup
 
 # An agent with PyPI's MCP client, and npm's GitHub server, neither of which has GitHub's key.
 demo-mcp: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/mcp
 
 # Jobs that read secrets with what their platform gives them, and a machine that joins once.
 demo-logins: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/logins/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/logins
 
 # A password that changes while a program uses it, and the process that changes it is killed.
 demo-rotation: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/rotation/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/rotation
 
 # Database accounts that end with their programs, from two gateways of which one is killed.
 demo-leases: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/leases/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/leases
 
 # An agent that waits for a person, a right that ends by itself, and a running program that is suspended.
 demo-approvals: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/approvals/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/approvals
 
 # Keys that lie around are found and moved, and real programs go on.
 demo-scan: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/demo
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/scan
 
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
@@ -72,12 +72,12 @@ test: sabotaged
 # from PyPI and npm. Then .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
 test-clients: build
 	target/debug/symbolon run --check
-	clients/run
-	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/tools
-	PATH=$(CURDIR)/target/debug:$$PATH clients/scan/loaders
-	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/settings
-	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/popular
-	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/conformance
+	testing/third-party/run
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/tools
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/loaders
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/settings
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/popular
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/conformance
 
 # The same tests with long campaigns: more operations, seeds, kills and strangers, and every crash point.
 soak: sabotaged
@@ -87,8 +87,8 @@ soak: sabotaged
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
 # Before that, whether five drivers verify the server of their lease.
 test-servers: build
-	PATH=$(CURDIR)/target/debug:$$PATH clients/leases/drivers
-	clients/rotation/versions
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/leases/drivers
+	testing/third-party/rotation/versions
 
 # A Debian package, named at the end.
 package: setup
@@ -96,7 +96,7 @@ package: setup
 	@scripts/package target/release
 
 # Everything that needs no RocksDB: quick, while working.
-NO_ROCKSDB = --workspace --exclude symbolon-store --exclude symbolon-member --exclude symbolon-node --exclude symbolon-sim --exclude symbolon-benches \
+NO_ROCKSDB = --workspace --exclude symbolon-store --exclude symbolon-node-core --exclude symbolon-node --exclude symbolon-simulation --exclude symbolon-benches \
 	--exclude symbolon-fuzz
 check:
 	cargo fmt --all --check
@@ -110,7 +110,7 @@ bench: setup
 # What `symbolon run --proxy` and `symbolon mcp serve` cost, beside a direct connection.
 bench-proxy: build
 	cargo bench -p symbolon-proxy --bench proxy
-	PATH=$(CURDIR)/target/debug:$$PATH clients/mcp/cost
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/cost
 
 # Each target for SECONDS (60) of CPU time, all or those in TARGETS; needs a nightly compiler and cargo-fuzz, and says so.
 fuzz:
@@ -118,4 +118,4 @@ fuzz:
 
 # Whether what is done with secrets depends on them; needs valgrind, and says so.
 constant-time:
-	cargo run --release --quiet --manifest-path constant-time/Cargo.toml
+	cargo run --release --quiet --manifest-path testing/constant-time/Cargo.toml

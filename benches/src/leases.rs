@@ -40,7 +40,7 @@ impl Bench<'_> {
     pub(crate) async fn leases(&mut self) -> Result<(), BenchError> {
         let (data, home) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let postgres = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/postgres");
+        let postgres = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/postgres");
         let _server = Server(Command::new(postgres).arg(data.path()).arg(port.to_string()).spawn()?);
         let (endpoint, operator) = (
             self.cluster.endpoint().to_owned(),

@@ -1,7 +1,7 @@
 //! The platforms whose tokens a cluster can accept: which claims say who a job is, and how their names are found.
 
 use serde::Deserialize;
-use symbolon_web::{Get, get};
+use symbolon_http::{Get, get};
 use symbolon_wire::v1;
 
 use crate::failure::{Error, local, usage};

@@ -8,7 +8,7 @@ use crate::leases::{SYSTEMCTL, Started, script};
 use crate::live::{eventually, free_port};
 use crate::on_a_cluster::World;
 
-const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals");
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals");
 const BOT: &str = "symbolon --identity bot.identity";
 const APPROVE: &str = "./typing symbolon --identity lead.identity approve";
 

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use symbolon_devcluster::Spec;
-use symbolon_faults::ClockShim;
+use symbolon_fault_injection::ClockShim;
 
 use crate::on_a_cluster::{World, text};
 

@@ -6,9 +6,9 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use symbolon_accounts::lease::Lender;
+use symbolon_accounts::records::database;
 use symbolon_gateway::records::Cluster;
-use symbolon_rotation::lease::Lender;
-use symbolon_rotation::records::database;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use symbolon_devcluster::Spec;
-use symbolon_faults::ClockShim;
+use symbolon_fault_injection::ClockShim;
 
 use crate::on_a_cluster::{World, text};
 

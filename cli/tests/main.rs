@@ -18,8 +18,8 @@ mod followed_messages;
 mod imports;
 mod lease_crashes;
 mod leases;
-#[path = "../../rotation/tests/live/mod.rs"]
-#[allow(dead_code, reason = "the tests of `rotation/` use the rest")]
+#[path = "../../gateway/accounts/tests/live/mod.rs"]
+#[allow(dead_code, reason = "the tests of `gateway/accounts/` use the rest")]
 mod live;
 mod logins;
 mod lost_node;
@@ -33,7 +33,7 @@ mod pages;
 mod replaced_node;
 mod rotation;
 mod scan;
-#[path = "../../rotation/tests/server.rs"]
+#[path = "../../gateway/accounts/tests/server.rs"]
 mod server;
 mod stopped_while_waiting;
 

@@ -135,7 +135,7 @@ async fn a_reference_of_somebody_else_opens_nothing_before_the_user_agrees() {
             .contains("\"read\"")
     );
     world.says(0, &format!("{RUN} --env-from prod/payroll -- env"), "X=payroll");
-    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals/type ''");
+    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals/type ''");
     world.says(0, &format!("{typing} {RUN} -- true; {RUN} -- env"), "X=payroll");
 
     // No program starts without its key.
@@ -274,7 +274,7 @@ async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one
     fs::remove_file(world.path(".symbolon.toml")).unwrap();
 
     world.ends(0, "sed -i s/=symbolon:/=symbolon:proxy:openai=/ .env; . ./.env");
-    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals/type ''");
+    let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals/type ''");
     let told = world.ends(0, &format!("{typing} {RUN} -- printenv OPENAI_API_KEY"));
     assert!(told.contains("sk-") && !told.contains("canary"), "{told}");
     world.says(

@@ -3,7 +3,7 @@
 use crate::leases::script;
 use crate::on_a_cluster::World;
 
-const TYPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/approvals/type ''");
+const TYPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals/type ''");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_error_names_the_step_that_helps() {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use symbolon_accounts::lease::{Created, Holder, New};
+use symbolon_accounts::password::Password;
 use symbolon_client::voucher::{Vouched, Voucher};
 use symbolon_client::{Code, Error};
-use symbolon_rotation::lease::{Created, Holder, New};
-use symbolon_rotation::password::Password;
 use tokio::time::{Instant, timeout};
 
 use crate::daemon::Gateway;

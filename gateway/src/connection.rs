@@ -4,9 +4,9 @@ use std::path::Path;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
+use symbolon_accounts::address::{Address, Kind};
+use symbolon_accounts::password::Password;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::address::{Address, Kind};
-use symbolon_rotation::password::Password;
 
 use crate::roles::{Role, Verification};
 

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::{DATABASES, Database, ROTATIONS, find, rotation_path};
 use symbolon_client::{ChangeKind, Client, Code, Error, Identity, v1};
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{DATABASES, Database, ROTATIONS, find, rotation_path};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;

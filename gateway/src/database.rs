@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
+use symbolon_accounts::Trouble;
+use symbolon_accounts::lease::{Account, Id, Lender};
+use symbolon_accounts::records::Database;
 use symbolon_client::{Code, Error};
-use symbolon_rotation::Trouble;
-use symbolon_rotation::lease::{Account, Id, Lender};
-use symbolon_rotation::records::Database;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 

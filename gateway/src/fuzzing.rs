@@ -1,6 +1,6 @@
 //! The fuzzing target for the bodies of requests. It panics if a property does not hold.
 
-use symbolon_rotation::password::Password;
+use symbolon_accounts::password::Password;
 
 use crate::messages::{Asked, LeaseId};
 

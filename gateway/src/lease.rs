@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use symbolon_accounts::lease::Id;
+use symbolon_accounts::password::Password;
 use symbolon_client::voucher::{Voucher, marked};
 use symbolon_client::{Client, Code, Error, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::lease::Id;
-use symbolon_rotation::password::Password;
 use symbolon_wire::limits::TEXT_BYTES_MAX;
 use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};

@@ -1,8 +1,8 @@
 //! Requests to a gateway and its answers. Paths and fields are those of Vault's leases.
 
 use serde::{Deserialize, Serialize};
+use symbolon_accounts::lease::Id;
 use symbolon_client::{Code, Error};
-use symbolon_rotation::lease::Id;
 
 use crate::roles::RoleName;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use symbolon_rotation::records::Rotation;
+use symbolon_accounts::records::Rotation;
 use symbolon_wire::path::Path;
 
 use crate::daemon::Gateway;

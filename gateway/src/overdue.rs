@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use symbolon_accounts::records::Rotation;
 use symbolon_client::v1::StatusReply;
 use symbolon_client::{Client, Code, Error, MetadataChange, PutOptions};
 use symbolon_crypto::enc::sha256;
-use symbolon_rotation::records::Rotation;
 use symbolon_wire::limits::{METADATA_ENTRIES_MAX, METADATA_TEXT_BYTES_MAX};
 use symbolon_wire::path::Path;
 

@@ -1,9 +1,9 @@
 //! The records of rotations, and what they rotate, as secrets of the cluster.
 
+use symbolon_accounts::Trouble;
+use symbolon_accounts::records::{Failed, Kept, ROTATIONS, Records, Rotation};
 use symbolon_client::{Client, Error, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::Trouble;
-use symbolon_rotation::records::{Failed, Kept, ROTATIONS, Records, Rotation};
 use symbolon_wire::Code;
 
 use crate::rights::Rights;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use symbolon_accounts::records::{DATABASES, ROTATIONS, rotation_path};
 use symbolon_client::v1::PolicySource;
-use symbolon_rotation::records::{DATABASES, ROTATIONS, rotation_path};
 
 use crate::overdue;
 use crate::roles::{LEASES, path_of};

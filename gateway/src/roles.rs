@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use symbolon_accounts::address::Address;
+use symbolon_accounts::lease::{Options, SetRole};
+use symbolon_accounts::records::{find, write};
 use symbolon_client::{Code, Error, Opened};
-use symbolon_rotation::address::Address;
-use symbolon_rotation::lease::{Options, SetRole};
-use symbolon_rotation::records::{find, write};
 use symbolon_wire::path::Path;
 
 use crate::records::{Cluster, failed};

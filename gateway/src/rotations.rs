@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::{Failed, ROTATIONS, Rotation, change, find};
+use symbolon_accounts::turn::{Asked, Outcome, run};
 use symbolon_client::{Client, Code, Error};
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{Failed, ROTATIONS, Rotation, change, find};
-use symbolon_rotation::turn::{Asked, Outcome, run};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 

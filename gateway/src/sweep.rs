@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use symbolon_accounts::lease::{Account, Holder, Id, Lender};
 use symbolon_client::Error;
 use symbolon_crypto::enc::sha256;
-use symbolon_rotation::lease::{Account, Holder, Id, Lender};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 

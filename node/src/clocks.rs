@@ -2,7 +2,7 @@
 
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
-use symbolon_member::Host;
+use symbolon_node_core::Host;
 
 /// Milliseconds since 1970.
 pub(crate) fn wall_ms() -> u64 {

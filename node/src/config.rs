@@ -1,4 +1,4 @@
-//! The node's configuration: one TOML file, every setting checked before anything starts. `deploy/node.toml` is the
+//! The node's configuration: one TOML file, every setting checked before anything starts. `node/deploy/node.toml` is the
 //! reference.
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use symbolon_consensus::limits::MARK_ENTRIES_MAX;
-use symbolon_member::AuditMode;
+use symbolon_node_core::AuditMode;
 
 /// Largest configuration file, bytes.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -580,7 +580,7 @@ mod tests {
         for nodes in [3, 5, 7] {
             let mut regions: Vec<String> = (1..=nodes)
                 .map(|node| {
-                    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
+                    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy");
                     let path = format!("{deploy}/regions/{nodes}-nodes/node-{node}.toml");
                     let config = Config::read(Path::new(&path)).unwrap();
                     assert_eq!(usize::from(config.node), node);
@@ -605,7 +605,7 @@ mod tests {
             line.starts_with('[')
                 || name.is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_'))
         };
-        let text: Vec<&str> = include_str!("../../deploy/node.toml")
+        let text: Vec<&str> = include_str!("../deploy/node.toml")
             .lines()
             .map(|line| line.strip_prefix("# ").filter(shown).unwrap_or(line))
             .collect();
@@ -628,7 +628,7 @@ mod tests {
             for name in names.split('`').skip(1).step_by(2) {
                 assert!(
                     there.contains_key(name),
-                    "{name} of {section:?} is not in deploy/node.toml"
+                    "{name} of {section:?} is not in node/deploy/node.toml"
                 );
                 found += 1;
             }

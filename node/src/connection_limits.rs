@@ -4,7 +4,7 @@
 use quinn::Connection;
 use std::net::IpAddr;
 use symbolon_crypto::Hash;
-use symbolon_web::places::{Admitted, Crowd, Who};
+use symbolon_http::places::{Admitted, Crowd, Who};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 

@@ -14,8 +14,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_custody::gate::clock_apart;
-use symbolon_member::{Member, Standing, Tasks, status};
-use symbolon_web::places::{Admitted, Crowd, Who};
+use symbolon_http::places::{Admitted, Crowd, Who};
+use symbolon_node_core::{Member, Standing, Tasks, status};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 

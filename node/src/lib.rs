@@ -1,4 +1,4 @@
-//! The member daemon of a Symbolon cluster: a member (`symbolon-member`) on this machine, with its token, its disk and QUIC.
+//! The member daemon of a Symbolon cluster: a member (`symbolon-node-core`) on this machine, with its token, its disk and QUIC.
 //! It holds no plaintext.
 #![forbid(unsafe_code)]
 

@@ -6,7 +6,7 @@ use axum::response::IntoResponse;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use symbolon_member::{Member, Standing, status};
+use symbolon_node_core::{Member, Standing, status};
 
 /// Prometheus text exposition format 0.0.4.
 pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoResponse {

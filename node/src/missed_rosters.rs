@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_client::{Endpoint, Options, later_rosters};
 use symbolon_crypto::Hash;
-use symbolon_member::Member;
+use symbolon_node_core::Member;
 
 /// How often a node asks while its log stands still.
 const INTERVAL: Duration = Duration::from_secs(2);

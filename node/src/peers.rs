@@ -14,8 +14,8 @@ use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_custody::admission::BootId;
-use symbolon_member::fences::Fences;
-use symbolon_member::{PeerError, lock, peer_requests};
+use symbolon_node_core::fences::Fences;
+use symbolon_node_core::{PeerError, lock, peer_requests};
 use symbolon_quic::exchange;
 use symbolon_state::check_boot;
 use symbolon_wire::frame::{decode, server_name};
@@ -324,7 +324,7 @@ async fn look_up(host: &str, addresses: &mut Vec<SocketAddr>, why: &mut Vec<Stri
     addresses.len()
 }
 
-impl symbolon_member::Peers for Peers {
+impl symbolon_node_core::Peers for Peers {
     fn nodes(&self) -> Vec<u16> {
         self.peers.keys().copied().collect()
     }

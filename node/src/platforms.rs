@@ -10,8 +10,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
-use symbolon_member::Platforms;
-use symbolon_web::{Get, get};
+use symbolon_http::{Get, get};
+use symbolon_node_core::Platforms;
 
 /// Largest key set, bytes.
 const KEYS_BYTES_MAX: usize = 256 * 1024;

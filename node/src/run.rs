@@ -32,9 +32,11 @@ use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::{Ed25519SigningKey, SigningKey};
 use symbolon_custody::boot::{self, PublicKeys};
 use symbolon_custody::fragments::{Holder, HolderError};
-use symbolon_member::fences::Fences;
-use symbolon_member::succession::{Legacy, known_rosters};
-use symbolon_member::{Archive, ArchiveError, Boot, Member, Parts, Standing, StartError, count_boot, keep_own_boots};
+use symbolon_node_core::fences::Fences;
+use symbolon_node_core::succession::{Legacy, known_rosters};
+use symbolon_node_core::{
+    Archive, ArchiveError, Boot, Member, Parts, Standing, StartError, count_boot, keep_own_boots,
+};
 use symbolon_state::levels;
 use symbolon_store::{AuditFault, LocalOp, Options, Store};
 use symbolon_wire::epochs::Epochs;
@@ -553,7 +555,7 @@ impl Site {
             address: config.advertised(),
             observe: Box::new(|machine| Box::new(machine)),
             #[cfg(feature = "sabotage")]
-            malice: symbolon_member::sabotage::Malice::chosen(),
+            malice: symbolon_node_core::sabotage::Malice::chosen(),
         });
         let server = Server {
             member: member.await?,

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
 use zeroize::Zeroizing;
 
-/// Where the unit gets the PIN from (deploy/symbolon-node.service).
+/// Where the unit gets the PIN from (node/deploy/symbolon-node.service).
 pub(crate) const CREDENTIAL: &str = "/etc/credstore.encrypted/symbolon-node.pin";
 /// The user of the unit.
 pub(crate) const USER: &str = "symbolon";

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use symbolon_hsm::softhsm;
 use zeroize::Zeroizing;
 
-/// SoftHSM's tokens, where the unit lets the service write (deploy/symbolon-node.service).
+/// SoftHSM's tokens, where the unit lets the service write (node/deploy/symbolon-node.service).
 const TOKENS: &str = "/srv/symbolon-token";
 const DATA: &str = "/var/lib/symbolon";
 const PIN_BYTES: usize = 24;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quinn::RecvStream;
 use std::time::Duration;
-use symbolon_member::message_memory::{Budgets, NotArrived};
+use symbolon_node_core::message_memory::{Budgets, NotArrived};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// A request must arrive whole within this time.

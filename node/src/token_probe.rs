@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use symbolon_crypto::enc::sha256;
 use symbolon_hsm::probe;
-use symbolon_member::Member;
+use symbolon_node_core::Member;
 use symbolon_wire::roster::Roster;
 
 /// How long a token may take to answer, unless the configuration says otherwise.

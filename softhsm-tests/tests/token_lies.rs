@@ -3,7 +3,7 @@
 use std::{env, path::Path};
 
 use symbolon_crypto::secret::Secret;
-use symbolon_faults::{TokenFault, TokenShim};
+use symbolon_fault_injection::{TokenFault, TokenShim};
 use symbolon_hsm::{KeyLabel, Pkcs11Root, RootError, RootOfTrust, TokenSelector, init_token, softhsm};
 use symbolon_softhsm_tests::{PIN, SO_PIN, in_own_process, pin};
 

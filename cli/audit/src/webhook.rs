@@ -149,14 +149,14 @@ impl Webhook {
             ));
         }
         let host = self.url.host_str().unwrap_or_default();
-        match symbolon_web::post(self.url.as_str(), body, &headers).await {
+        match symbolon_http::post(self.url.as_str(), body, &headers).await {
             Ok(answer) => match status_in_body(&answer) {
                 Some(status) => Err(Undelivered::of_status(host, status, None)),
                 None => Ok(()),
             },
-            Err(symbolon_web::Failed::Url(_)) => Err(failed("the webhook's address cannot be used".to_owned()).into()),
+            Err(symbolon_http::Failed::Url(_)) => Err(failed("the webhook's address cannot be used".to_owned()).into()),
             // Its own text would repeat the address after a redirection.
-            Err(symbolon_web::Failed::Status {
+            Err(symbolon_http::Failed::Status {
                 status, retry_after, ..
             }) => Err(Undelivered::of_status(host, status.as_u16(), retry_after)),
             Err(error) => Err(failed(error.to_string()).into()),

@@ -59,7 +59,7 @@ fn folders() -> Vec<PathBuf> {
         .ok()
         .and_then(|exe| exe.parent().map(Path::to_path_buf));
     // A test runs from `deps/` of the build folder, but finished programs are in the target folder of the checkout.
-    let target = env::var_os("CARGO_MANIFEST_DIR").map(|package| Path::new(&package).join("..").join("target"));
+    let target = env::var_os("CARGO_MANIFEST_DIR").and_then(|package| target_directory(Path::new(&package)));
     let profile = beside
         .as_deref()
         .filter(|folder| folder.ends_with("deps"))
@@ -70,6 +70,14 @@ fn folders() -> Vec<PathBuf> {
     folders.extend(in_target);
     folders.extend(env::var_os("PATH").iter().flat_map(env::split_paths));
     folders
+}
+
+/// Returns the target directory of the workspace that contains this package.
+fn target_directory(package: &Path) -> Option<PathBuf> {
+    let workspace = package
+        .ancestors()
+        .find(|directory| directory.join("Cargo.lock").is_file())?;
+    Some(workspace.join("target"))
 }
 
 fn find(name: &'static str, folders: &[PathBuf]) -> Result<PathBuf, NotFound> {
@@ -86,6 +94,14 @@ fn find(name: &'static str, folders: &[PathBuf]) -> Result<PathBuf, NotFound> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_nested_package_finds_the_target_directory_of_its_workspace() {
+        let workspace = tempfile::tempdir().unwrap();
+        std::fs::write(workspace.path().join("Cargo.lock"), "").unwrap();
+        let found = target_directory(&workspace.path().join("testing/cluster"));
+        assert_eq!(found, Some(workspace.path().join("target")));
+    }
 
     #[test]
     fn a_missing_program_is_named_with_the_places_and_the_way_to_build_it() {

@@ -124,7 +124,7 @@ pub enum ClusterError {
 
 /// Environment variable that names the lie of a node that was built to lie.
 const SABOTAGE_VARIABLE: &str = "SYMBOLON_SABOTAGE";
-/// Environment variable that makes a node that was built to lie act as the next build instead (`sabotage/src/next.rs`).
+/// Environment variable that makes a node that was built to lie act as the next build instead (`testing/sabotage/src/next.rs`).
 const NEXT_BUILD_VARIABLE: &str = "SYMBOLON_NEXT_BUILD";
 
 /// A local cluster. Its processes are killed when it is dropped.
@@ -320,7 +320,7 @@ impl Cluster {
         self.start_program(node, &program, Vec::new())
     }
 
-    /// Starts one node that tells a lie (see `member/src/sabotage.rs`), without waiting for it.
+    /// Starts one node that tells a lie (see `node/core/src/sabotage.rs`), without waiting for it.
     ///
     /// # Errors
     /// [`ClusterError::NotFound`] if no such program was built; those of [`Cluster::start`].

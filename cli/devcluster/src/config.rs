@@ -1,4 +1,4 @@
-//! The configuration of one node, as `symbolon-node` reads it (`deploy/node.toml` is the reference).
+//! The configuration of one node, as `symbolon-node` reads it (`node/deploy/node.toml` is the reference).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

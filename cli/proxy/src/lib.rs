@@ -41,4 +41,4 @@ mod tunnel;
 pub mod upstream;
 mod websocket;
 
-pub use symbolon_web::address;
+pub use symbolon_http::address;

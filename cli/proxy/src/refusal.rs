@@ -9,7 +9,7 @@ use http::{Method, StatusCode};
 use thiserror::Error;
 
 use crate::host::Target;
-use symbolon_web::address::Inner;
+use symbolon_http::address::Inner;
 
 /// Why the proxy refuses a request or an answer.
 #[derive(Debug, Clone, Error)]

@@ -28,7 +28,7 @@ use tower_service::Service;
 use crate::host::{HTTPS, Host, Reach, Target};
 use crate::limits::{DIAL_WITHIN, NEXT_ADDRESS_AFTER, TLS_HERE_WITHIN};
 use crate::refusal::Refusal;
-use symbolon_web::address::inner;
+use symbolon_http::address::inner;
 
 /// Name resolution and connections, so that a test can replace both.
 pub trait Network: Send + Sync + 'static {

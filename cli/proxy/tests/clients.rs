@@ -89,7 +89,7 @@ async fn curl_finds_the_proxy() {
 
 /// The Python interpreter with the client libraries of models and clouds.
 async fn python() -> String {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/python-clients");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/python-clients");
     let installed = Command::new(script).stderr(Stdio::inherit()).output().await.unwrap();
     assert!(installed.status.success());
     String::from_utf8(installed.stdout).unwrap().trim().to_owned()
@@ -196,7 +196,7 @@ async fn git_clones_and_pushes_a_large_repository() {
 
 #[test]
 fn the_manual_names_each_api_with_its_first_host_and_variables() {
-    let manual = include_str!("../../docs/proxy.md");
+    let manual = include_str!("../../../docs/proxy.md");
     let table: BTreeMap<String, Entry> = toml::from_str(include_str!("../src/apis.toml")).unwrap();
     for (name, entry) in table {
         let line = manual.lines().find(|line| line.starts_with(&format!("| `{name}` |")));

@@ -9,7 +9,7 @@ use nix::unistd::User;
 use super::{CERTIFICATE_VARIABLES, absolute, setting_word, this_program};
 use crate::failure::{Error, file, local, usage};
 
-/// Those of `deploy/symbolon-node.service`, without the two that break users' programs: `MemoryDenyWriteExecute` (Node.js,
+/// Those of `node/deploy/symbolon-node.service`, without the two that break users' programs: `MemoryDenyWriteExecute` (Node.js,
 /// Java) and `ProcSubset`. Home folders are empty rather than locked, so that single files can be bound into them.
 const RESTRICTIONS: &str = "\
 LimitCORE=0

@@ -6,10 +6,10 @@ use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_client::Client;
 use symbolon_client::audit::{self, Audited};
 use symbolon_crypto::Hash;
-use symbolon_desk::follow::{Cursor, Entry, Follower};
 use symbolon_policy::Action;
 use symbolon_wire::Code;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -546,7 +546,7 @@ mod tests {
 
     #[test]
     fn an_entry_that_does_not_decode_is_named() {
-        let error = symbolon_desk::follow::decode(2, 7, bytes::Bytes::from_static(b"\xff")).unwrap_err();
+        let error = symbolon_audit::follow::decode(2, 7, bytes::Bytes::from_static(b"\xff")).unwrap_err();
         assert_eq!(error.code, Code::AuditBroken);
         assert!(error.message.contains("entry 7 of node 2"), "{error}");
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use symbolon_desk::follow::Entry;
+use symbolon_audit::follow::Entry;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 

@@ -5,9 +5,9 @@ use std::io::{BufReader, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use symbolon_audit::follow::{Entry, decode};
 use symbolon_client::{Client, audit};
 use symbolon_crypto::provider::AwsLc;
-use symbolon_desk::follow::{Entry, decode};
 use symbolon_wire::Code;
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;

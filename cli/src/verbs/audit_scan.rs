@@ -15,7 +15,7 @@ use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 
 use crate::failure::{Error, file, usage};
-use symbolon_desk::follow::{Entry, decode};
+use symbolon_audit::follow::{Entry, decode};
 
 /// A node's own clock and log time are at most this far apart while it decides.
 const CLOCKS_APART_MS: u64 = 60_000;

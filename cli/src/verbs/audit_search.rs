@@ -19,7 +19,7 @@ use crate::progress::while_waiting;
 use crate::session::connect_for_long;
 use crate::settings::Settings;
 use crate::times::{brief as brief_time, now_ms, parse_past, time};
-use symbolon_desk::follow::Entry;
+use symbolon_audit::follow::Entry;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Search {

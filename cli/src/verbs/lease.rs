@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
+use symbolon_accounts::lease::{Holder, Id, Lender, New, SetRole};
+use symbolon_accounts::password::Password;
+use symbolon_accounts::records::{self, Database, database, find};
 use symbolon_client::Client;
 use symbolon_gateway::limits::{TERM_S_MAX, TERM_S_MIN};
 use symbolon_gateway::operate::{self, Listed};
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
-use symbolon_rotation::lease::{Holder, Id, Lender, New, SetRole};
-use symbolon_rotation::password::Password;
-use symbolon_rotation::records::{self, Database, database, find};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
@@ -101,7 +101,7 @@ fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Er
 pub(super) fn certificates_for(verification: &Verification) -> Result<String, Error> {
     let mut pem = verification.ca.clone().unwrap_or_default();
     if !verification.only_ca {
-        pem += &to_pem(symbolon_web::trusted_certificates().iter().map(AsRef::as_ref))?;
+        pem += &to_pem(symbolon_http::trusted_certificates().iter().map(AsRef::as_ref))?;
     }
     if pem.is_empty() {
         return Err(
@@ -126,8 +126,8 @@ pub(super) fn unverified_warning(name: &RoleName, role: &Role) -> Option<String>
 /// Returns how programs verify a database with TLS. If this machine trusts other CAs than the system's, these are stored.
 fn verification() -> Result<Verification, Error> {
     let (trusted, system) = (
-        symbolon_web::trusted_certificates(),
-        symbolon_web::system_certificates(),
+        symbolon_http::trusted_certificates(),
+        symbolon_http::system_certificates(),
     );
     let own: Vec<&[u8]> = trusted
         .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::Deserialize;
-use symbolon_web::{Get, get};
+use symbolon_http::{Get, get};
 use symbolon_wire::Code;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use symbolon_rotation::Trouble;
-use symbolon_rotation::address::Address;
-use symbolon_rotation::lease::{Account, Holder, Id, Lender, New, Options, SetRole};
-use symbolon_rotation::password::Password;
-use symbolon_rotation::records::Database;
-use symbolon_rotation::server::log_in;
+use symbolon_accounts::Trouble;
+use symbolon_accounts::address::Address;
+use symbolon_accounts::lease::{Account, Holder, Id, Lender, New, Options, SetRole};
+use symbolon_accounts::password::Password;
+use symbolon_accounts::records::Database;
+use symbolon_accounts::server::log_in;
 
 use crate::live::{Live, Mysql, Redis, Relay, Session, eventually};
 use crate::server::Server;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Mutex;
 
+use symbolon_accounts::records::{Kept, Records};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::records::{Kept, Records};
 
 #[derive(Default)]
 pub(crate) struct Memory(Mutex<HashMap<String, Vec<Vec<u8>>>>);

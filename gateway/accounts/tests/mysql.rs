@@ -1,9 +1,9 @@
 //! What is special to MySQL and MariaDB: a twin logs in from where its owner may.
 
-use symbolon_rotation::password::Password;
-use symbolon_rotation::records::Failed;
-use symbolon_rotation::server::log_in;
-use symbolon_rotation::turn::Outcome;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::records::Failed;
+use symbolon_accounts::server::log_in;
+use symbolon_accounts::turn::Outcome;
 
 use crate::live::{Live, Mysql};
 use crate::turns::{NOW, PATH, WHEN_DUE, World};

@@ -1,12 +1,12 @@
 //! What is special to PostgreSQL: who owns tables, admins that are no superusers, encryption.
 
-use symbolon_rotation::address::{Address, Kind};
-use symbolon_rotation::login::Login;
-use symbolon_rotation::password::Password;
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{DATABASES, Database, Failed};
-use symbolon_rotation::server::log_in;
-use symbolon_rotation::turn::{Asked, Outcome, add, run};
+use symbolon_accounts::address::{Address, Kind};
+use symbolon_accounts::login::Login;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::{DATABASES, Database, Failed};
+use symbolon_accounts::server::log_in;
+use symbolon_accounts::turn::{Asked, Outcome, add, run};
 
 use crate::server::Server;
 use crate::turns::{MONTH_S, NOW, PATH, WHEN_DUE, World};

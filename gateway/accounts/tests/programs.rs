@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::Failed;
-use symbolon_rotation::turn::{Asked, Outcome, Step, add_program, run};
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::Failed;
+use symbolon_accounts::turn::{Asked, Outcome, Step, add_program, run};
 use tempfile::TempDir;
 
 use crate::memory::Memory;

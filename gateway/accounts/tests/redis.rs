@@ -1,8 +1,8 @@
 //! What is special to Redis: replicas with accounts of their own, one password for all, and servers that forget accounts.
 
-use symbolon_rotation::password::Password;
-use symbolon_rotation::records::Failed;
-use symbolon_rotation::server::log_in;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::records::Failed;
+use symbolon_accounts::server::log_in;
 
 use crate::live::{Live, Redis};
 use crate::turns::{NOW, World};

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use symbolon_rotation::address::Address;
-use symbolon_rotation::password::Password;
-use symbolon_rotation::server::log_in;
+use symbolon_accounts::address::Address;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::server::log_in;
 use tempfile::TempDir;
 
 /// Nobody's: PostgreSQL does not run as root.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use symbolon_rotation::login::Login;
-use symbolon_rotation::password::Password;
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{By, DATABASES, Database, Failed};
-use symbolon_rotation::server::log_in;
-use symbolon_rotation::turn::{Asked, Outcome, Step, add, run};
+use symbolon_accounts::login::Login;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::{By, DATABASES, Database, Failed};
+use symbolon_accounts::server::log_in;
+use symbolon_accounts::turn::{Asked, Outcome, Step, add, run};
 
 use crate::live::{Live, Session};
 use crate::memory::Memory;

@@ -1,5 +1,5 @@
 //! The keys of platforms whose tokens let jobs in. This node fetches them, and reports what it sees through the log; a key
-//! counts while t nodes report it (`state/src/issuers.rs`).
+//! counts while t nodes report it (`node/state/src/issuers.rs`).
 
 use crate::machine::ViewAdapter;
 use crate::member::{Member, lock};

@@ -2,7 +2,7 @@
 //! decision and releases.
 //!
 //! What it runs on is passed in: clocks and randomness ([`Host`]), the way to the other nodes ([`Peers`]), the store, and
-//! the signatures of its token ([`Parts`]). The daemon (`node/`) passes the machine's own, the simulation (`sim/`) those of
+//! the signatures of its token ([`Parts`]). The daemon (`node/`) passes the machine's own, the simulation (`testing/simulation/`) those of
 //! a seed.
 #![forbid(unsafe_code)]
 

@@ -434,7 +434,7 @@ async fn entries_that_contradict_those_being_committed_do_not_end_a_member() {
     }
 }
 
-/// The node then hands a forwarded write to the next leader (`member/src/submit.rs`).
+/// The node then hands a forwarded write to the next leader (`node/core/src/submit.rs`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_notices_when_its_leader_is_gone_and_not_before() {
     let three = three().await;

@@ -1,5 +1,5 @@
 //! Platforms such as GitHub Actions give each job a token that says who it is (OpenID Connect, Kubernetes, SPIFFE). This
-//! crate reads such tokens, and the keys that sign them. Whether a token lets its job in is decided in `custody/`.
+//! crate reads such tokens, and the keys that sign them. Whether a token lets its job in is decided in `node/custody/`.
 //!
 //! It is pure: no IO, no clock, no randomness.
 #![forbid(unsafe_code)]

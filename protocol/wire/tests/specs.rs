@@ -1,6 +1,6 @@
 //! This crate reproduces the worked examples of `docs/specs/roster.md`, `release.md` and `audit.md`.
 
-#[path = "../../crypto/tests/common/example.rs"]
+#[path = "../../../crypto/tests/common/example.rs"]
 mod example;
 
 use bytes::Bytes;
@@ -24,11 +24,11 @@ use symbolon_wire::{
     v1::{self, request, response},
 };
 
-const ROSTER: &str = include_str!("../../docs/specs/roster.md");
-const SEALING: &str = include_str!("../../docs/specs/sealing.md");
-const FRAGMENT: &str = include_str!("../../docs/specs/fragment.md");
-const RELEASE: &str = include_str!("../../docs/specs/release.md");
-const AUDIT: &str = include_str!("../../docs/specs/audit.md");
+const ROSTER: &str = include_str!("../../../docs/specs/roster.md");
+const SEALING: &str = include_str!("../../../docs/specs/sealing.md");
+const FRAGMENT: &str = include_str!("../../../docs/specs/fragment.md");
+const RELEASE: &str = include_str!("../../../docs/specs/release.md");
+const AUDIT: &str = include_str!("../../../docs/specs/audit.md");
 
 /// A P-256 private key is these bytes (RFC 5958, RFC 5915 without the optional public key) and its scalar.
 const PKCS8: &str = "3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420";

@@ -3,7 +3,7 @@
 use crate::common::{Running, running, until};
 use std::time::{Duration, Instant};
 use symbolon_client::{PutOptions, Who};
-use symbolon_faults::ClockShim;
+use symbolon_fault_injection::ClockShim;
 
 const SOON: Duration = Duration::from_secs(30);
 const HOUR_MS: i64 = 3_600_000;

@@ -511,7 +511,7 @@ async fn the_operators_document_lists_the_metrics_of_a_node_and_no_others() {
     let told = run.cluster.http(1, "/metrics").await.unwrap().body;
     let types = told.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let told: BTreeSet<String> = types.map(str::to_owned).collect();
-    let listed = include_str!("../../docs/operations/monitor.md")
+    let listed = include_str!("../../../docs/operations/monitor.md")
         .lines()
         .filter_map(|line| {
             let (name, rest) = line.strip_prefix("| `symbolon_")?.split_once("` | ")?;

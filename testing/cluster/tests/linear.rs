@@ -9,8 +9,8 @@ use std::time::Duration;
 use symbolon_client::{Client, Code, Error, Options, PutOptions, v1};
 use symbolon_crypto::enc::sha256;
 use symbolon_devcluster::AgentSpec;
-use symbolon_linear::secret::{Answer, Call, Secret, VersionChange};
-use symbolon_linear::{Operation, check};
+use symbolon_linearizability::secret::{Answer, Call, Secret, VersionChange};
+use symbolon_linearizability::{Operation, check};
 
 type Op = Operation<Call, Answer>;
 

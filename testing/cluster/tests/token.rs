@@ -1,5 +1,5 @@
 //! Real nodes whose tokens stall, lie, disappear and come back: a PKCS#11 module in front of SoftHSM's misbehaves on
-//! request (`faults/shims/token.c`).
+//! request (`testing/fault-injection/shims/token.c`).
 
 use crate::common::{Running, decided, running, shared, until};
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use symbolon_client::PutOptions;
-use symbolon_faults::{TokenFault, TokenShim};
+use symbolon_fault_injection::{TokenFault, TokenShim};
 
 const SOON: Duration = Duration::from_secs(30);
 /// The probe interval (700 ms), the probe's timeout (500 ms), the pause before the second probe (200 ms) and its

@@ -1,5 +1,5 @@
 //! A rolling upgrade on real processes, between two builds that differ by one feature level: the released programs, and
-//! the next build (`sabotage/src/next.rs`). Once its level is in force, each write removes the version three before it.
+//! the next build (`testing/sabotage/src/next.rs`). Once its level is in force, each write removes the version three before it.
 
 use crate::common::writers::{self, Writers};
 use crate::common::{Running, running_as, shared, until};

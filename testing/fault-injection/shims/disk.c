@@ -2,7 +2,7 @@
  * Watches what a process does to the files under one folder, and makes it fail: loaded with LD_PRELOAD, for tests alone.
  *
  *   SYMBOLON_DISK_ROOT      the folder, absolute
- *   SYMBOLON_DISK_JOURNAL   file that takes every change in order (format: faults/src/journal.rs)
+ *   SYMBOLON_DISK_JOURNAL   file that takes every change in order (format: testing/fault-injection/src/journal.rs)
  *   SYMBOLON_DISK_NOTES     what is written to this file becomes a note in the journal and no change
  *   SYMBOLON_DISK_FAULT     stop | eio | enospc | flip
  *   SYMBOLON_DISK_AT        at which change (at which read, for flip), from 0

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use symbolon_accounts::parse_grant;
 use symbolon_client::voucher::Voucher;
 use symbolon_logins::token::Token;
 use symbolon_proxy::mask::{Mask, Masked};
-use symbolon_rotation::parse_grant;
 use symbolon_wire::rosters::Rosters;
 
 use crate::stage::base;

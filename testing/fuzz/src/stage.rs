@@ -338,7 +338,7 @@ fn texts() -> Vec<(&'static str, &'static str)> {
             "path",
             "symbolon://127.0.0.1:7601,127.0.0.1:7602?genesis=0000000000000000000000000000000000000000000000000000000000000000",
         ),
-        ("config", include_str!("../../deploy/node.toml")),
+        ("config", include_str!("../../../node/deploy/node.toml")),
         (
             "config",
             "node = 1\ndata = \"/data\"\nlisten = \"127.0.0.1:7601\"\nregion = \"north\"\ndevelopment = true\n\

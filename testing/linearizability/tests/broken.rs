@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::BTreeSet;
-use symbolon_linear::secret::{Answer, Call, Secret, VersionChange};
-use symbolon_linear::{Operation, check};
+use symbolon_linearizability::secret::{Answer, Call, Secret, VersionChange};
+use symbolon_linearizability::{Operation, check};
 
 type Op = Operation<Call, Answer>;
 

@@ -148,7 +148,10 @@ mod tests {
 
     #[test]
     fn a_test_that_does_not_exist_is_found_with_its_line() {
-        let tests = [("store/tests/crash.rs", "it_holds"), ("crypto/hsm/src/pin.rs", "a_pin")];
+        let tests = [
+            ("node/store/tests/crash.rs", "it_holds"),
+            ("crypto/hsm/src/pin.rs", "a_pin"),
+        ];
         assert_eq!(check_named("SECURITY.md", "`store::it_holds` `hsm::a_pin`", &tests), []);
         for (wrong, why) in [
             ("`store::it_hold`", "another name"),

@@ -1,4 +1,4 @@
-//! The arrows of docs/contributing/architecture.md: which of our crates may depend on which. Dependencies point down only.
+//! The layering rules of docs/contributing/architecture.md: which of our crates may depend on which.
 //!
 //! Only dependencies that are linked into what we ship count. A crate's tests may depend on higher crates.
 
@@ -6,294 +6,170 @@ use std::collections::BTreeSet;
 
 use crate::Finding;
 
-/// Every crate of the workspace, and those of our crates that it may depend on.
-pub const ARROWS: &[(&str, &[&str])] = &[
-    // Seeded bugs, only in builds with the feature `sabotage`.
-    ("symbolon-sabotage", &[]),
-    ("symbolon-crypto", &["symbolon-sabotage"]),
-    ("symbolon-hsm", &["symbolon-crypto"]),
-    ("symbolon-wire", &["symbolon-crypto"]),
-    // What clients and nodes both do on a stream, whatever they send.
-    ("symbolon-quic", &[]),
-    // Fetches one document; knows nothing of clusters.
-    ("symbolon-web", &[]),
-    (
-        "symbolon-logins",
-        &["symbolon-wire", "symbolon-crypto", "symbolon-sabotage"],
-    ),
-    ("symbolon-policy", &["symbolon-crypto", "symbolon-sabotage"]),
-    (
-        "symbolon-state",
-        &[
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    (
-        "symbolon-custody",
-        &[
-            "symbolon-logins",
-            "symbolon-state",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    // Histograms for openraft; no other crate of ours uses them.
-    ("base2histogram", &[]),
-    ("symbolon-consensus", &["symbolon-crypto", "symbolon-sabotage"]),
-    (
-        "symbolon-store",
-        &["symbolon-consensus", "symbolon-crypto", "symbolon-sabotage"],
-    ),
-    // What a member does, whatever it runs on: the daemon and the simulation run it.
-    (
-        "symbolon-member",
-        &[
-            "symbolon-custody",
-            "symbolon-logins",
-            "symbolon-store",
-            "symbolon-consensus",
-            "symbolon-state",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    (
-        "symbolon-node",
-        &[
-            "symbolon-member",
-            // A node that joins is a client until a roster names it.
-            "symbolon-client",
-            "symbolon-web",
-            "symbolon-custody",
-            "symbolon-store",
-            "symbolon-consensus",
-            "symbolon-hsm",
-            "symbolon-state",
-            "symbolon-wire",
-            "symbolon-quic",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    (
-        "symbolon-client",
-        &[
-            "symbolon-wire",
-            "symbolon-quic",
-            "symbolon-web",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    // The proxy between a program and its APIs; knows nothing of clusters.
-    ("symbolon-proxy", &["symbolon-web", "symbolon-crypto"]),
-    // Changes passwords where they count; whoever asks brings the records.
-    (
-        "symbolon-rotation",
-        &["symbolon-web", "symbolon-crypto", "symbolon-sabotage"],
-    ),
-    // The daemon near databases, and its clients. For the cluster it is a client like any other.
-    (
-        "symbolon-gateway",
-        &[
-            "symbolon-client",
-            "symbolon-rotation",
-            "symbolon-web",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    // Follows audit logs, and tells people.
-    (
-        "symbolon-desk",
-        &["symbolon-client", "symbolon-web", "symbolon-wire", "symbolon-crypto"],
-    ),
-    // `symbolon dev` and `symbolon demo` start local clusters.
-    (
-        "symbolon-cli",
-        &[
-            "symbolon-client",
-            "symbolon-proxy",
-            "symbolon-desk",
-            "symbolon-gateway",
-            "symbolon-web",
-            "symbolon-logins",
-            "symbolon-rotation",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-devcluster",
-        ],
-    ),
-    // Makes the tokens of the nodes that it starts. The nodes are processes, so it does not link them.
-    (
-        "symbolon-devcluster",
-        &[
-            "symbolon-client",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-hsm",
-        ],
-    ),
-    // A world for members and clients: networks, disks, clocks, faults, checks. It links no daemon.
-    (
-        "symbolon-sim",
-        &[
-            "symbolon-linear",
-            "symbolon-client",
-            "symbolon-member",
-            "symbolon-custody",
-            "symbolon-consensus",
-            "symbolon-store",
-            "symbolon-state",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-            "symbolon-sabotage",
-        ],
-    ),
-    // Checks recorded histories, whatever made them.
-    ("symbolon-linear", &[]),
-    // Makes disks and tokens misbehave, from outside the process under test.
-    ("symbolon-faults", &[]),
-    (
-        "symbolon-softhsm-tests",
-        &["symbolon-hsm", "symbolon-crypto", "symbolon-faults"],
-    ),
-    // May measure any crate; nothing depends on it.
-    (
-        "symbolon-benches",
-        &[
-            "symbolon-gateway",
-            "symbolon-devcluster",
-            "symbolon-client",
-            "symbolon-logins",
-            "symbolon-custody",
-            "symbolon-store",
-            "symbolon-consensus",
-            "symbolon-state",
-            "symbolon-policy",
-            "symbolon-hsm",
-            "symbolon-wire",
-            "symbolon-crypto",
-        ],
-    ),
-    // Feeds arbitrary bytes to everything that takes input from outside; nothing depends on it.
-    (
-        "symbolon-fuzz",
-        &[
-            "symbolon-cli",
-            "symbolon-gateway",
-            "symbolon-logins",
-            "symbolon-proxy",
-            "symbolon-rotation",
-            "symbolon-client",
-            "symbolon-node",
-            "symbolon-custody",
-            "symbolon-consensus",
-            "symbolon-state",
-            "symbolon-policy",
-            "symbolon-wire",
-            "symbolon-crypto",
-        ],
-    ),
-    // Reads the list of seeded bugs.
-    ("symbolon-repo-tests", &["symbolon-sabotage"]),
+/// The directory of every crate, from the highest layer to the lowest. A crate may depend only on those below it.
+const LAYERS: &[&str] = &[
+    "benches",
+    "softhsm-tests",
+    "testing/cluster",
+    "testing/fuzz",
+    "testing/repository",
+    "testing/simulation",
+    "testing/linearizability",
+    "testing/fault-injection",
+    "cli",
+    "cli/audit",
+    "cli/devcluster",
+    "cli/proxy",
+    "gateway",
+    "gateway/accounts",
+    "node",
+    "node/core",
+    "node/custody",
+    "node/state",
+    "node/store",
+    "client",
+    "protocol/logins",
+    "protocol/policy",
+    "protocol/wire",
+    "protocol/quic",
+    "protocol/http",
+    "consensus",
+    "consensus/histogram",
+    "crypto/hsm",
+    "crypto",
+    // Any crate may contain seeded bugs, behind its feature `sabotage`.
+    "testing/sabotage",
 ];
 
+/// Top-level directories that contain no crate.
+const OTHER_DIRECTORIES: [&str; 2] = ["docs", "scripts"];
+
+/// Top-level directories of code that talks to a cluster from outside. It never links server code.
+const CLIENT_SIDE: [&str; 3] = ["cli", "gateway", "client"];
+/// Top-level directories of server code.
+const SERVER_SIDE: [&str; 2] = ["node", "consensus"];
+
 /// Crates that must not depend on another at any depth, and why.
-pub const KEPT_OUT: &[(&str, &str, &str)] = &[
-    ("symbolon-client", "cedar-policy", "clients ask, nodes decide"),
+const KEPT_OUT: &[(&str, &str, &str)] = &[
+    ("symbolon-client", "cedar-policy", "only nodes evaluate policies"),
     ("symbolon-consensus", "cedar-policy", "consensus agrees on opaque bytes"),
     ("symbolon-store", "cedar-policy", "the store decides nothing"),
-    (
-        "symbolon-crypto",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    ("symbolon-hsm", "librocksdb-sys", "`make check` builds without RocksDB"),
-    ("symbolon-wire", "librocksdb-sys", "`make check` builds without RocksDB"),
-    (
-        "symbolon-policy",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    (
-        "symbolon-state",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    (
-        "symbolon-custody",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    (
-        "symbolon-consensus",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    (
-        "symbolon-client",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    ("symbolon-cli", "librocksdb-sys", "`make check` builds without RocksDB"),
-    (
-        "symbolon-repo-tests",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
-    (
-        "symbolon-softhsm-tests",
-        "librocksdb-sys",
-        "`make check` builds without RocksDB",
-    ),
+    ("symbolon-store", "symbolon-wire", "the store holds opaque bytes"),
+    ("symbolon-proxy", "symbolon-wire", "the proxy knows nothing of clusters"),
+    ("symbolon-accounts", "symbolon-wire", "its caller supplies the records"),
+    ("symbolon-state", "symbolon-consensus", "the state machine is pure"),
+    ("symbolon-custody", "symbolon-consensus", "custody is pure"),
+    ("symbolon-node-core", "symbolon-quic", "its caller supplies the network"),
+    ("symbolon-simulation", "symbolon-node", "it simulates the daemon's IO"),
+];
+
+/// Crates that `make check` builds, and that therefore must not need RocksDB.
+const WITHOUT_ROCKSDB: &[&str] = &[
+    "symbolon-cli",
+    "symbolon-client",
+    "symbolon-consensus",
+    "symbolon-crypto",
+    "symbolon-custody",
+    "symbolon-hsm",
+    "symbolon-policy",
+    "symbolon-repository",
+    "symbolon-softhsm-tests",
+    "symbolon-state",
+    "symbolon-wire",
 ];
 
 /// One dependency: the crate and what it depends on.
 pub type Edge = (String, String);
 
-/// Checks the edges between the crates `members` against the table.
+/// A crate of the workspace.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its package name.
+    pub name: String,
+    /// Its directory, relative to the repository's root.
+    pub directory: String,
+}
+
+/// Checks that every crate has a layer, and that dependencies between `members` follow the rules.
 #[must_use]
-pub fn check(members: &[String], edges: &[Edge]) -> Vec<Finding> {
-    let listed: BTreeSet<&str> = ARROWS.iter().map(|(name, _)| *name).collect();
+pub fn check(members: &[Member], edges: &[Edge]) -> Vec<Finding> {
+    let directory_of = |name: &str| {
+        let member = members.iter().find(|member| member.name == name)?;
+        Some(member.directory.as_str())
+    };
     let unlisted = members
         .iter()
-        .filter(|member| !listed.contains(member.as_str()))
-        .map(|member| Finding::new(member, "is not in the table of arrows (repo-tests/src/arrows.rs)"));
-    let upwards = edges
-        .iter()
-        .filter(|(from, to)| members.contains(from) && members.contains(to) && !may(from, to))
-        .map(|(from, to)| {
+        .filter(|member| layer(&member.directory).is_none())
+        .map(|member| Finding::new(&member.name, "has no layer in testing/repository/src/layers.rs"));
+    let forbidden = edges.iter().filter_map(|(from, to)| {
+        let allowed = may_depend(directory_of(from)?, directory_of(to)?);
+        (!allowed).then(|| {
             Finding::new(
                 from,
                 format!("may not depend on {to} (docs/contributing/architecture.md)"),
             )
-        });
-    unlisted.chain(upwards).collect()
+        })
+    });
+    unlisted.chain(forbidden).collect()
 }
 
-fn may(from: &str, to: &str) -> bool {
-    ARROWS.iter().any(|(name, below)| *name == from && below.contains(&to))
+fn layer(directory: &str) -> Option<usize> {
+    LAYERS.iter().position(|listed| *listed == directory)
 }
 
-/// Checks [`KEPT_OUT`]. `edges` are the dependencies of all packages, ours and others'.
+fn top_level(path: &str) -> &str {
+    path.split_once('/').map_or(path, |(top, _)| top)
+}
+
+fn may_depend(from: &str, to: &str) -> bool {
+    let links_server_code = CLIENT_SIDE.contains(&top_level(from)) && SERVER_SIDE.contains(&top_level(to));
+    layer(from) < layer(to) && !links_server_code
+}
+
+/// Checks that `files` add no top-level directory, apart from hidden ones.
+#[must_use]
+pub fn check_top_level(files: &[String]) -> Vec<Finding> {
+    let known: BTreeSet<&str> = LAYERS
+        .iter()
+        .map(|path| top_level(path))
+        .chain(OTHER_DIRECTORIES)
+        .collect();
+    let present: BTreeSet<&str> = files.iter().filter_map(|file| Some(file.split_once('/')?.0)).collect();
+    present
+        .difference(&known)
+        .filter(|directory| !directory.starts_with('.'))
+        .map(|directory| {
+            Finding::new(
+                *directory,
+                "is a new top-level directory; move it under the program that it serves",
+            )
+        })
+        .collect()
+}
+
+/// Checks that the rules name existing crates. A rule about a renamed crate would check nothing.
+#[must_use]
+pub fn check_names(members: &[Member]) -> Vec<Finding> {
+    exclusions()
+        .flat_map(|(from, to, _)| [from, to])
+        .filter(|name| name.starts_with("symbolon-") && !members.iter().any(|member| member.name == *name))
+        .map(|name| Finding::new(name, "is named in testing/repository/src/layers.rs, but does not exist"))
+        .collect()
+}
+
+fn exclusions() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    let rocksdb = WITHOUT_ROCKSDB
+        .iter()
+        .map(|name| (*name, "librocksdb-sys", "`make check` builds without RocksDB"));
+    KEPT_OUT.iter().copied().chain(rocksdb)
+}
+
+/// Checks the dependencies that are forbidden at any depth. `edges` are those of all packages, ours and others'.
 #[must_use]
 pub fn check_kept_out(edges: &[Edge]) -> Vec<Finding> {
-    KEPT_OUT
-        .iter()
+    exclusions()
         .filter(|(from, to, _)| reaches(edges, from, to))
-        .map(|(from, to, why)| Finding::new(*from, format!("is built from {to} at some depth, but {why}")))
+        .map(|(from, to, why)| Finding::new(from, format!("is built from {to} at some depth, but {why}")))
         .collect()
 }
 
@@ -324,57 +200,82 @@ mod tests {
         (from.to_owned(), to.to_owned())
     }
 
-    fn members() -> Vec<String> {
-        ARROWS.iter().map(|(name, _)| (*name).to_owned()).collect()
-    }
-
-    #[test]
-    fn the_drawn_arrows_pass() {
-        let drawn: Vec<Edge> = ARROWS
-            .iter()
-            .flat_map(|(from, below)| below.iter().map(|to| edge(from, to)))
-            .collect();
-        assert_eq!(check(&members(), &drawn), []);
-    }
-
-    #[test]
-    fn no_arrow_points_back() {
-        for (from, below) in ARROWS {
-            for to in *below {
-                assert!(!may(to, from), "{from} and {to} may depend on each other");
-            }
+    /// Returns a crate that is named after its directory.
+    fn member(directory: &str) -> Member {
+        Member {
+            name: directory.to_owned(),
+            directory: directory.to_owned(),
         }
     }
 
+    fn violations(from: &str, to: &str) -> usize {
+        let members: Vec<Member> = LAYERS.iter().copied().map(member).collect();
+        check(&members, &[edge(from, to)]).len()
+    }
+
     #[test]
-    fn an_arrow_upwards_is_found() {
+    fn dependencies_on_lower_layers_and_on_external_crates_pass() {
         for (from, to) in [
-            ("symbolon-crypto", "symbolon-wire"),
-            ("symbolon-client", "symbolon-state"),
-            ("symbolon-consensus", "symbolon-wire"),
-            ("symbolon-hsm", "symbolon-node"),
+            ("cli", "client"),
+            ("node/core", "consensus"),
+            ("crypto", "testing/sabotage"),
+            ("crypto", "sha2"),
         ] {
-            let found = check(&members(), &[edge(from, to)]);
-            assert_eq!(
-                found,
-                [Finding::new(
-                    from,
-                    format!("may not depend on {to} (docs/contributing/architecture.md)")
-                )]
-            );
+            assert_eq!(violations(from, to), 0, "{from} on {to}");
         }
     }
 
     #[test]
-    fn a_crate_missing_from_the_table_is_found() {
-        let found = check(&["symbolon-new".to_owned()], &[]);
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].place, "symbolon-new");
+    fn a_dependency_on_a_higher_layer_is_found() {
+        for (from, to) in [
+            ("crypto", "protocol/wire"),
+            ("consensus", "protocol/wire"),
+            ("crypto/hsm", "node"),
+            ("node/state", "node/core"),
+            ("cli", "testing/fault-injection"),
+        ] {
+            assert_eq!(violations(from, to), 1, "{from} on {to}");
+        }
     }
 
     #[test]
-    fn external_crates_are_ignored() {
-        assert_eq!(check(&members(), &[edge("symbolon-crypto", "sha2")]), []);
+    fn client_side_code_may_not_link_server_code() {
+        for (from, to) in [
+            ("cli", "node/state"),
+            ("gateway/accounts", "node"),
+            ("client", "consensus"),
+        ] {
+            assert_eq!(violations(from, to), 1, "{from} on {to}");
+        }
+    }
+
+    #[test]
+    fn a_crate_without_a_layer_is_found() {
+        assert_eq!(check(&[member("cli/new")], &[]).len(), 1);
+    }
+
+    #[test]
+    fn a_new_top_level_directory_is_found() {
+        let files = [
+            "README.md",
+            ".ci/run",
+            "docs/cli.md",
+            "cli/Cargo.toml",
+            "tools/a",
+            "tools/b",
+        ];
+        let found = check_top_level(&files.map(str::to_owned));
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].place, "tools");
+    }
+
+    #[test]
+    fn a_rule_about_a_missing_crate_is_found() {
+        assert!(
+            check_names(&[])
+                .iter()
+                .any(|finding| finding.place == "symbolon-client")
+        );
     }
 
     #[test]

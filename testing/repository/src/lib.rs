@@ -4,9 +4,9 @@
 //! `tests/repository.rs` runs them all on this repository. Nothing here needs RocksDB or the network.
 #![forbid(unsafe_code)]
 
-pub mod arrows;
 pub mod bans;
 pub mod claims;
+pub mod layers;
 pub mod licences;
 pub mod links;
 pub mod manifests;

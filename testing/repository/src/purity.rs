@@ -4,7 +4,13 @@
 use crate::{Finding, source};
 
 /// Folders of pure crates.
-pub const PURE: [&str; 5] = ["crypto", "wire", "policy", "state", "custody"];
+pub const PURE: [&str; 5] = [
+    "crypto",
+    "protocol/wire",
+    "protocol/policy",
+    "node/state",
+    "node/custody",
+];
 
 /// Names that must not be in any path of a pure crate, and what they stand for.
 const NAMES: &[(&str, &str)] = &[
@@ -68,7 +74,7 @@ pub fn check(file: &str, text: &str) -> Vec<Finding> {
                 ));
             }
         };
-        let own = if folder == "state" { NOT_IN_STATE } else { &[] };
+        let own = if folder == "node/state" { NOT_IN_STATE } else { &[] };
         for (name, what) in NAMES.iter().chain(own) {
             if path.segments.iter().any(|segment| segment == name) {
                 breach(name, what);
@@ -116,22 +122,22 @@ mod tests {
                 format!("use {first}::{second};"),
                 format!("use {first}::{{x, {second}::{{a, b as c}}}};"),
             ] {
-                assert!(!check("wire/src/a/b.rs", &text).is_empty(), "{text}");
+                assert!(!check("protocol/wire/src/a/b.rs", &text).is_empty(), "{text}");
             }
         }
     }
 
     #[test]
     fn addresses_are_no_network() {
-        assert_eq!(check("policy/src/lib.rs", "use core::net::IpAddr;"), []);
+        assert_eq!(check("protocol/policy/src/lib.rs", "use core::net::IpAddr;"), []);
     }
 
     #[test]
     fn state_may_not_use_what_differs_between_nodes() {
         for (name, _) in NOT_IN_STATE {
             let text = format!("fn f() {{ let x: {name} = y; }}");
-            assert_eq!(check("state/src/lib.rs", &text).len(), 1, "{name}");
-            assert_eq!(check("policy/src/lib.rs", &text), [], "{name}");
+            assert_eq!(check("node/state/src/lib.rs", &text).len(), 1, "{name}");
+            assert_eq!(check("protocol/policy/src/lib.rs", &text), [], "{name}");
         }
     }
 
@@ -160,6 +166,6 @@ mod tests {
 
     #[test]
     fn a_file_that_is_no_rust_is_found() {
-        assert_eq!(check("state/src/lib.rs", "fn f( {").len(), 1);
+        assert_eq!(check("node/state/src/lib.rs", "fn f( {").len(), 1);
     }
 }

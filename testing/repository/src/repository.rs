@@ -10,7 +10,7 @@ use std::{
 use cargo_metadata::{CargoOpt, DependencyKind, Metadata, MetadataCommand, Package, PackageId, TargetKind};
 use thiserror::Error;
 
-use crate::arrows::Edge;
+use crate::layers::{Edge, Member};
 
 /// The platform whose dependencies are checked (Linux first). Those of others may not even be downloaded.
 const PLATFORM: &str = "x86_64-unknown-linux-gnu";
@@ -74,12 +74,12 @@ impl Repository {
         // Cargo names the crate's folder at run time. The folder from compile time may be in another checkout, if two
         // of them share a build directory.
         let here = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
-        let root = here.parent().unwrap_or(&here).to_owned();
         let metadata = MetadataCommand::new()
-            .current_dir(&root)
+            .current_dir(&here)
             .features(CargoOpt::AllFeatures)
             .other_options(["--filter-platform".to_owned(), PLATFORM.to_owned()])
             .exec()?;
+        let root = metadata.workspace_root.clone().into_std_path_buf();
         Ok(Self { root, metadata })
     }
 
@@ -103,13 +103,19 @@ impl Repository {
         Ok(String::from_utf8(bytes).ok())
     }
 
-    /// Names of the crates of the workspace.
+    /// Returns the crates of the workspace.
     #[must_use]
-    pub fn members(&self) -> Vec<String> {
+    pub fn members(&self) -> Vec<Member> {
         self.metadata
             .workspace_packages()
             .iter()
-            .map(|package| package.name.to_string())
+            .map(|package| {
+                let manifest = self.relative(package.manifest_path.as_std_path());
+                Member {
+                    name: package.name.to_string(),
+                    directory: manifest.trim_end_matches("/Cargo.toml").to_owned(),
+                }
+            })
             .collect()
     }
 

@@ -1,4 +1,4 @@
-//! Every seeded bug of `sabotage/` is where the list says, and names a test that exists. No build that ships has any of
+//! Every seeded bug of `testing/sabotage/` is where the list says, and names a test that exists. No build that ships has any of
 //! them.
 
 use symbolon_sabotage::{Bug, Caught};
@@ -10,7 +10,7 @@ pub const SHIPPED: [&str; 3] = ["symbolon-cli", "symbolon-node", "symbolon-bench
 /// The crate that only builds with the feature `sabotage` have.
 pub const SWITCHBOARD: &str = "symbolon-sabotage";
 /// The list of bugs.
-const LIST: &str = "sabotage/src/bugs.rs";
+const LIST: &str = "testing/sabotage/src/bugs.rs";
 /// The call that runs the tests of a program again, each with its bug on.
 const AGAIN: &str = "symbolon_sabotage::caught_in(file!())";
 

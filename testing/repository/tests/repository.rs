@@ -3,8 +3,8 @@
 
 use std::sync::LazyLock;
 
-use symbolon_repo_tests::{
-    Finding, arrows, bans, claims, licences::Allowed, links, manifests, purity, repository::Repository, sabotage,
+use symbolon_repository::{
+    Finding, bans, claims, layers, licences::Allowed, links, manifests, purity, repository::Repository, sabotage,
     texts, unsafe_code,
 };
 use symbolon_sabotage::Bug;
@@ -30,14 +30,24 @@ fn text(file: &str) -> String {
 
 #[test]
 fn dependencies_point_down_only() {
-    assert_none(arrows::check(&REPOSITORY.members(), &REPOSITORY.edges().unwrap()));
+    assert_none(layers::check(&REPOSITORY.members(), &REPOSITORY.edges().unwrap()));
+}
+
+#[test]
+fn the_top_level_has_only_the_directories_of_the_architecture_page() {
+    assert_none(layers::check_top_level(&REPOSITORY.files().unwrap()));
+}
+
+#[test]
+fn the_layering_rules_name_only_crates_that_exist() {
+    assert_none(layers::check_names(&REPOSITORY.members()));
 }
 
 #[test]
 fn what_is_kept_out_of_a_crate_is_not_in_it_at_any_depth() {
     let edges = REPOSITORY.edges().unwrap();
     assert!(edges.len() > 100, "cargo resolved the whole workspace");
-    assert_none(arrows::check_kept_out(&edges));
+    assert_none(layers::check_kept_out(&edges));
 }
 
 #[test]

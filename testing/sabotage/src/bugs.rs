@@ -66,50 +66,50 @@ bugs! {
     // leases
     "A voucher of fewer than t nodes is accepted."
     VoucherOfFewNodes "voucher-of-few-nodes" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
-        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+        Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "The entries of a voucher are not compared with its receipts."
     VoucherChanged "voucher-changed" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
-        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+        Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A voucher for another role is accepted."
     VoucherForAnyPath "voucher-for-any-path" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
-        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+        Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A voucher for another lease is accepted."
     VoucherForAnyPurpose "voucher-for-any-purpose" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
-        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+        Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A voucher whose entries name several readers is accepted."
     VoucherOfSeveralReaders "voucher-of-several-readers" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
-        Fails "devcluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+        Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A voucher never becomes too old."
     VoucherOfAnyAge "voucher-of-any-age" at "gateway/src/answers.rs" breaks "a lease needs the nodes' consent"
         Fails "gateway/src/answers.rs" "answers::tests::a_voucher_counts_for_a_minute";
     "Any reader of a role may renew or end the lease of another."
-    AnyHolderOfALease "any-holder-of-a-lease" at "rotation/src/lease/account.rs" breaks "a lease needs the nodes' consent"
-        Fails "rotation/tests/leases.rs" "leases::only_its_holder_has_a_lease";
+    AnyHolderOfALease "any-holder-of-a-lease" at "gateway/accounts/src/lease/account.rs" breaks "a lease needs the nodes' consent"
+        Fails "gateway/accounts/tests/leases.rs" "leases::only_its_holder_has_a_lease";
     // approvals
     "Two keys of one person count as two approvals."
-    ApproverCountsTwice "approver-counts-twice" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    ApproverCountsTwice "approver-counts-twice" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "An approval counts after its end."
-    ApprovalNeverEnds "approval-never-ends" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    ApprovalNeverEnds "approval-never-ends" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "Suspending an approver lifts that approver's refusal."
-    SuspensionLiftsRefusal "suspension-lifts-refusal" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::suspending_an_approver_does_not_lift_their_refusal";
+    SuspensionLiftsRefusal "suspension-lifts-refusal" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::suspending_an_approver_does_not_lift_their_refusal";
     "An agent's owner approves for it."
-    OwnerApproves "owner-approves" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    OwnerApproves "owner-approves" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "An approval counts for any path and action."
-    ApprovalCoversAll "approval-covers-all" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    ApprovalCoversAll "approval-covers-all" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "An approval that was held back counts after its withdrawal."
-    LateApprovalCounts "late-approval-counts" at "state/src/approvals.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    LateApprovalCounts "late-approval-counts" at "node/state/src/approvals.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "One operator shortens a suspension."
-    SuspensionShortened "suspension-shortened" at "state/src/suspensions.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
+    SuspensionShortened "suspension-shortened" at "node/state/src/suspensions.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "People are registered before all nodes know them."
-    PersonTooEarly "person-too-early" at "state/src/identity.rs" breaks "the claims about approvals"
-        Fails "custody/tests/approvals.rs" "approvals::below_their_level_new_commands_leave_what_older_builds_leave";
+    PersonTooEarly "person-too-early" at "node/state/src/identity.rs" breaks "the claims about approvals"
+        Fails "node/custody/tests/approvals.rs" "approvals::below_their_level_new_commands_leave_what_older_builds_leave";
     // crypto
     "The hash of an audit leaf is made as that of an inner node."
     LeafAsNode "leaf-as-node" at "crypto/src/merkle/mod.rs" breaks "claim 12"
@@ -119,7 +119,7 @@ bugs! {
         Fails "crypto/tests/binding.rs" "binding::fragments_of_two_dealings_of_one_value_do_not_mix";
     "A fragment is not compared with its commitment."
     FragmentUnchecked "fragment-unchecked" at "crypto/src/dealing/fragment.rs" breaks "claim 6"
-        Fails "custody/tests/fragments.rs" "fragments::content_that_is_not_the_fragment_blames_the_author";
+        Fails "node/custody/tests/fragments.rs" "fragments::content_that_is_not_the_fragment_blames_the_author";
     "Fewer helpers than t repair a fragment."
     FewHelpers "few-helpers" at "crypto/src/dealing/repair.rs" breaks "claim 1"
         Fails "crypto/tests/repair.rs" "repair::who_may_not_repair_together_is_told_why";
@@ -130,35 +130,35 @@ bugs! {
     OneMaskKey "one-mask-key" at "crypto/src/dealing/repair.rs" breaks "claim 1"
         Fails "crypto/tests/repair.rs" "repair::each_pair_of_helpers_has_a_key_of_its_own_for_each_repair";
     "A helper gives its mask key to any node."
-    MaskKeyForAnybody "mask-key-for-anybody" at "member/src/helping.rs" breaks "claim 1"
-        Fails "sim/src/repairs.rs" "repairs::a_mask_key_is_for_the_helper_above_alone";
+    MaskKeyForAnybody "mask-key-for-anybody" at "node/core/src/helping.rs" breaks "claim 1"
+        Fails "testing/simulation/src/repairs.rs" "repairs::a_mask_key_is_for_the_helper_above_alone";
     "A node helps in a repair that names another boot of it."
-    AnyBootHelps "any-boot-helps" at "member/src/helping.rs" breaks "claim 9"
-        Fails "sim/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
+    AnyBootHelps "any-boot-helps" at "node/core/src/helping.rs" breaks "claim 9"
+        Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
     "A helper gives its part of any dealing at hand, whichever is meant and whether it can be read."
-    AnyDealingRepaired "any-dealing-repaired" at "member/src/helping.rs" breaks "claim 1"
-        Fails "sim/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
+    AnyDealingRepaired "any-dealing-repaired" at "node/core/src/helping.rs" breaks "claim 1"
+        Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
     "A helper makes its part from an unproven fragment, though a proven one is asked for."
-    UnprovenParts "unproven-parts" at "member/src/helping.rs" breaks "claim 6"
-        Fails "sim/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
+    UnprovenParts "unproven-parts" at "node/core/src/helping.rs" breaks "claim 6"
+        Fails "testing/simulation/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
     "A client deals blinding numbers on no polynomial, as older builds do."
     OldDealer "old-dealer" at "crypto/src/dealing/deal.rs" breaks "lost fragments come back proven"
-        Found "sim/src/repairs.rs" "repairs::values_of_older_clients_are_read_with_repaired_fragments";
+        Found "testing/simulation/src/repairs.rs" "repairs::values_of_older_clients_are_read_with_repaired_fragments";
     "A node sees no sealing session, as if all had ended: it gets no fragment but from others."
-    SessionsUnseen "sessions-unseen" at "member/src/fragments.rs" breaks "nodes open their fragments by themselves"
-        Found "devcluster/tests/repair.rs" "repair::of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing";
+    SessionsUnseen "sessions-unseen" at "node/core/src/fragments.rs" breaks "nodes open their fragments by themselves"
+        Found "testing/cluster/tests/repair.rs" "repair::of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing";
     "A helper gives wrong parts of fragments."
-    WrongParts "wrong-parts" at "member/src/sabotage.rs" breaks "lost fragments come back proven"
-        Found "devcluster/tests/repair.rs" "repair::of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing";
+    WrongParts "wrong-parts" at "node/core/src/sabotage.rs" breaks "lost fragments come back proven"
+        Found "testing/cluster/tests/repair.rs" "repair::of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing";
     "A node releases an unproven fragment to a client that did not ask for one."
-    UnprovenServed "unproven-served" at "member/src/release.rs" breaks "claim 6"
-        Fails "sim/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
+    UnprovenServed "unproven-served" at "node/core/src/release.rs" breaks "claim 6"
+        Fails "testing/simulation/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
     "The key of a fragment at rest does not hang on its context."
     OwnFragmentWithoutContext "own-fragment-without-context" at "crypto/src/own.rs" breaks "claim 4"
         Fails "crypto/src/own.rs" "own::tests::an_own_fragment_comes_back_under_its_epoch_key_and_dealing_only";
     "A witness takes a larger tree without its proof."
     ConsistencyUnproved "consistency-unproved" at "crypto/src/witness.rs" breaks "claim 12"
-        Fails "custody/tests/witness.rs" "witness::a_smaller_or_unproved_tree_is_not_cosigned_and_what_is_known_is_told";
+        Fails "node/custody/tests/witness.rs" "witness::a_smaller_or_unproved_tree_is_not_cosigned_and_what_is_known_is_told";
     "A first coefficient of the operators' key is taken without proof that its dealer knows it."
     KnowledgeUnproved "knowledge-unproved" at "crypto/src/unseal/dealing.rs" breaks "claim 18"
         Fails "crypto/src/unseal/tests.rs" "unseal::tests::a_dealing_without_proof_of_knowledge_is_refused";
@@ -174,179 +174,179 @@ bugs! {
 
     // policy
     "A permit for everybody reaches every job of a public platform."
-    AnyJobPermitted "any-job-permitted" at "policy/src/index.rs" breaks "claim 23"
-        Fails "policy/tests/jobs.rs" "jobs::a_permit_for_everybody_reaches_no_job";
+    AnyJobPermitted "any-job-permitted" at "protocol/policy/src/index.rs" breaks "claim 23"
+        Fails "protocol/policy/tests/jobs.rs" "jobs::a_permit_for_everybody_reaches_no_job";
     "A forbid whose evaluation fails is passed over, as Cedar does by itself."
-    FailedForbidSkipped "failed-forbid-skipped" at "policy/src/set.rs" breaks "any error denies"
-        Fails "policy/tests/deciding.rs" "deciding::an_overflow_in_a_forbid_denies_although_cedar_would_skip_it";
+    FailedForbidSkipped "failed-forbid-skipped" at "protocol/policy/src/set.rs" breaks "any error denies"
+        Fails "protocol/policy/tests/deciding.rs" "deciding::an_overflow_in_a_forbid_denies_although_cedar_would_skip_it";
 
     // state
     "Other bytes under a nonce that was used get the outcome that is recorded for it."
-    RetryWithOtherBytes "retry-with-other-bytes" at "state/src/commands.rs" breaks "a changed retry is refused"
-        Fails "state/tests/writes.rs" "writes::a_retry_with_changed_bytes_under_one_nonce_is_refused";
+    RetryWithOtherBytes "retry-with-other-bytes" at "node/state/src/commands.rs" breaks "a changed retry is refused"
+        Fails "node/state/tests/writes.rs" "writes::a_retry_with_changed_bytes_under_one_nonce_is_refused";
     "A command's signature is not verified."
-    SignatureUnchecked "signature-unchecked" at "state/src/signatures.rs" breaks "claim 7"
-        Fails "state/tests/commands.rs" "commands::a_signature_over_other_bytes_is_refused";
+    SignatureUnchecked "signature-unchecked" at "node/state/src/signatures.rs" breaks "claim 7"
+        Fails "node/state/tests/commands.rs" "commands::a_signature_over_other_bytes_is_refused";
     "One operator's signature counts as often as it is there."
-    OperatorCountsTwice "operator-counts-twice" at "state/src/signatures.rs" breaks "claim 7"
-        Fails "state/tests/commands.rs" "commands::policies_need_as_many_operators_as_the_roster_says";
+    OperatorCountsTwice "operator-counts-twice" at "node/state/src/signatures.rs" breaks "claim 7"
+        Fails "node/state/tests/commands.rs" "commands::policies_need_as_many_operators_as_the_roster_says";
     "A write is not compared with the version that it says it follows."
-    CheckAndSetIgnored "check-and-set-ignored" at "state/src/secrets.rs" breaks "reads and writes of one secret are linearizable"
-        Fails "state/tests/writes.rs" "writes::two_writers_of_one_version_get_one_success_and_one_conflict";
+    CheckAndSetIgnored "check-and-set-ignored" at "node/state/src/secrets.rs" breaks "reads and writes of one secret are linearizable"
+        Fails "node/state/tests/writes.rs" "writes::two_writers_of_one_version_get_one_success_and_one_conflict";
     "Policy is not asked when a write is applied."
-    PolicyNotAskedAtApply "policy-not-asked-at-apply" at "state/src/secrets.rs" breaks "deny by default"
-        Fails "state/tests/writes.rs" "writes::without_policies_nobody_may_write";
+    PolicyNotAskedAtApply "policy-not-asked-at-apply" at "node/state/src/secrets.rs" breaks "deny by default"
+        Fails "node/state/tests/writes.rs" "writes::without_policies_nobody_may_write";
     "A destroyed version keeps its dealing."
-    DestroyedStays "destroyed-stays" at "state/src/versions.rs" breaks "what is destroyed stays so"
-        Fails "state/tests/versions.rs" "versions::destroying_a_version_removes_its_dealing_and_makes_each_node_erase_its_fragment";
+    DestroyedStays "destroyed-stays" at "node/state/src/versions.rs" breaks "what is destroyed stays so"
+        Fails "node/state/tests/versions.rs" "versions::destroying_a_version_removes_its_dealing_and_makes_each_node_erase_its_fragment";
     "A version is shown past its time to live."
-    TimeToLiveIgnored "time-to-live-ignored" at "state/src/query.rs" breaks "claim 10"
-        Fails "state/tests/writes.rs" "writes::a_version_past_its_time_to_live_is_not_shown";
+    TimeToLiveIgnored "time-to-live-ignored" at "node/state/src/query.rs" breaks "claim 10"
+        Fails "node/state/tests/writes.rs" "writes::a_version_past_its_time_to_live_is_not_shown";
     "A removed principal goes on."
-    RemovedStaysLive "removed-stays-live" at "state/src/query.rs" breaks "claim 8"
-        Fails "state/tests/commands.rs" "commands::a_removed_principal_and_its_key_never_come_back_but_its_name_may";
+    RemovedStaysLive "removed-stays-live" at "node/state/src/query.rs" breaks "claim 8"
+        Fails "node/state/tests/commands.rs" "commands::a_removed_principal_and_its_key_never_come_back_but_its_name_may";
     "Log time follows the median backwards."
-    LogTimeGoesBack "log-time-goes-back" at "state/src/clock.rs" breaks "claim 10"
-        Fails "state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
+    LogTimeGoesBack "log-time-goes-back" at "node/state/src/clock.rs" breaks "claim 10"
+        Fails "node/state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
     "Log time stands still."
-    LogTimeStandsStill "log-time-stands-still" at "state/src/clock.rs" breaks "claim 10"
-        Fails "state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
+    LogTimeStandsStill "log-time-stands-still" at "node/state/src/clock.rs" breaks "claim 10"
+        Fails "node/state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
     "One clock moves log time."
-    OneClockIsEnough "one-clock-is-enough" at "state/src/clock.rs" breaks "claim 10"
-        Fails "state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
+    OneClockIsEnough "one-clock-is-enough" at "node/state/src/clock.rs" breaks "claim 10"
+        Fails "node/state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
     "Log time leaps as soon as t clocks agree."
-    LeapAtOnce "leap-at-once" at "state/src/clock.rs" breaks "two wrong clocks end no lifetimes within a minute"
-        Fails "state/tests/clocks.rs" "clocks::two_clocks_that_are_years_ahead_for_seconds_do_not_move_log_time";
+    LeapAtOnce "leap-at-once" at "node/state/src/clock.rs" breaks "two wrong clocks end no lifetimes within a minute"
+        Fails "node/state/tests/clocks.rs" "clocks::two_clocks_that_are_years_ahead_for_seconds_do_not_move_log_time";
     "A node is declared lost although it has taken part since the command was made."
-    LostWhileThere "lost-while-there" at "state/src/lost.rs" breaks "no node that takes part is given up"
-        Fails "state/tests/levels.rs" "levels::a_node_that_has_taken_part_since_the_command_was_made_is_not_lost";
+    LostWhileThere "lost-while-there" at "node/state/src/lost.rs" breaks "no node that takes part is given up"
+        Fails "node/state/tests/levels.rs" "levels::a_node_that_has_taken_part_since_the_command_was_made_is_not_lost";
     "A roster is taken although fewer than t nodes stay."
-    TooFewStay "too-few-stay" at "state/src/rosters.rs" breaks "any t nodes open everything"
-        Fails "state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
+    TooFewStay "too-few-stay" at "node/state/src/rosters.rs" breaks "any t nodes open everything"
+        Fails "node/state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
     "A working node is given up although a staying node is dead."
-    DeadNodesStay "dead-nodes-stay" at "state/src/rosters.rs" breaks "any t nodes open everything"
-        Fails "state/tests/succession.rs" "succession::a_working_node_is_not_given_up_while_a_staying_node_is_dead";
+    DeadNodesStay "dead-nodes-stay" at "node/state/src/rosters.rs" breaks "any t nodes open everything"
+        Fails "node/state/tests/succession.rs" "succession::a_working_node_is_not_given_up_while_a_staying_node_is_dead";
     "A roster brings back a lost node."
-    LostNodeReturns "lost-node-returns" at "state/src/rosters.rs" breaks "no seat counts twice"
-        Fails "state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
+    LostNodeReturns "lost-node-returns" at "node/state/src/rosters.rs" breaks "no seat counts twice"
+        Fails "node/state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
     "An earlier roster replaces the one that waits for its nodes."
-    EarlierRosterTaken "earlier-roster-taken" at "state/src/rosters.rs" breaks "operators decide who replaces whom"
-        Fails "state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
+    EarlierRosterTaken "earlier-roster-taken" at "node/state/src/rosters.rs" breaks "operators decide who replaces whom"
+        Fails "node/state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
     "Old disks do not count for their region."
-    RegionNotCounted "region-not-counted" at "state/src/rosters.rs" breaks "no region ever holds the fragments of t nodes"
-        Fails "state/tests/succession.rs" "succession::no_region_ever_holds_more_fragments_than_one_that_burns_may";
+    RegionNotCounted "region-not-counted" at "node/state/src/rosters.rs" breaks "no region ever holds the fragments of t nodes"
+        Fails "node/state/tests/succession.rs" "succession::no_region_ever_holds_more_fragments_than_one_that_burns_may";
     "A node counts as having signed the next roster although it has not."
-    RosterUnsigned "roster-unsigned" at "state/src/rosters.rs" breaks "no seat counts twice"
-        Fails "state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
+    RosterUnsigned "roster-unsigned" at "node/state/src/rosters.rs" breaks "no seat counts twice"
+        Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
     "A node goes by the roster with which its process began."
-    RosterOfTheProcess "roster-of-the-process" at "state/src/rosters.rs" breaks "all nodes apply an entry alike"
-        Fails "state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
+    RosterOfTheProcess "roster-of-the-process" at "node/state/src/rosters.rs" breaks "all nodes apply an entry alike"
+        Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
     "A node does not tell a booted one which boots of the others are the newest."
-    FencesNotHandedOn "fences-not-handed-on" at "member/src/after_boot.rs" breaks "no seat counts twice"
-        Fails "sim/src/repairs.rs" "repairs::who_answers_a_booted_node_names_the_newest_boots_of_the_others";
+    FencesNotHandedOn "fences-not-handed-on" at "node/core/src/after_boot.rs" breaks "no seat counts twice"
+        Fails "testing/simulation/src/repairs.rs" "repairs::who_answers_a_booted_node_names_the_newest_boots_of_the_others";
     "Two readings of one node count as two clocks."
-    ReadingsCountAlone "readings-count-alone" at "state/src/machine.rs" breaks "claim 10"
-        Fails "state/tests/clocks.rs" "clocks::two_clocks_that_are_an_hour_ahead_at_different_times_do_not_move_log_time";
+    ReadingsCountAlone "readings-count-alone" at "node/state/src/machine.rs" breaks "claim 10"
+        Fails "node/state/tests/clocks.rs" "clocks::two_clocks_that_are_an_hour_ahead_at_different_times_do_not_move_log_time";
     "A clock reading counts without its node's signature."
-    TickUnsigned "tick-unsigned" at "state/src/machine.rs" breaks "claim 10"
-        Fails "state/tests/clocks.rs" "clocks::a_tick_of_an_earlier_boot_or_by_another_node_counts_nothing";
+    TickUnsigned "tick-unsigned" at "node/state/src/machine.rs" breaks "claim 10"
+        Fails "node/state/tests/clocks.rs" "clocks::a_tick_of_an_earlier_boot_or_by_another_node_counts_nothing";
     "Boot keys replace those of a later boot."
-    BootCounterIgnored "boot-counter-ignored" at "state/src/machine.rs" breaks "claim 13"
-        Fails "state/tests/commands.rs" "commands::boot_keys_need_the_identity_key_and_a_higher_counter";
+    BootCounterIgnored "boot-counter-ignored" at "node/state/src/machine.rs" breaks "claim 13"
+        Fails "node/state/tests/commands.rs" "commands::boot_keys_need_the_identity_key_and_a_higher_counter";
     "A node that was declared lost takes part again."
-    LostNodeBoots "lost-node-boots" at "state/src/machine.rs" breaks "claim 13"
-        Fails "state/tests/levels.rs" "levels::a_lost_node_with_an_old_build_no_longer_holds_back_the_level";
+    LostNodeBoots "lost-node-boots" at "node/state/src/machine.rs" breaks "claim 13"
+        Fails "node/state/tests/levels.rs" "levels::a_lost_node_with_an_old_build_no_longer_holds_back_the_level";
     "The feature level rises before every node supports it."
-    LevelTooEarly "level-too-early" at "state/src/machine.rs" breaks "equal chains and state roots at equal index"
-        Fails "state/tests/commands.rs" "commands::the_feature_level_rises_only_when_every_node_supports_it";
+    LevelTooEarly "level-too-early" at "node/state/src/machine.rs" breaks "equal chains and state roots at equal index"
+        Fails "node/state/tests/commands.rs" "commands::the_feature_level_rises_only_when_every_node_supports_it";
     "The feature level rises when t nodes support it, not all."
-    LevelByMajority "level-by-majority" at "state/src/machine.rs" breaks "equal chains and state roots at equal index"
-        Fails "state/tests/upgrade.rs" "upgrade::the_level_never_rises_while_builds_are_mixed";
+    LevelByMajority "level-by-majority" at "node/state/src/machine.rs" breaks "equal chains and state roots at equal index"
+        Fails "node/state/tests/upgrade.rs" "upgrade::the_level_never_rises_while_builds_are_mixed";
     "The next build does what comes with its level at once, whatever level is in force."
-    NextAtOnce "next-at-once" at "state/src/versions_kept.rs" breaks "equal chains and state roots at equal index"
-        Fails "state/tests/upgrade.rs" "upgrade::below_the_level_two_builds_apply_every_log_alike";
+    NextAtOnce "next-at-once" at "node/state/src/versions_kept.rs" breaks "equal chains and state roots at equal index"
+        Fails "node/state/tests/upgrade.rs" "upgrade::below_the_level_two_builds_apply_every_log_alike";
     "A dealing may use another dealer's sealing session."
-    SessionOfAnotherDealer "session-of-another-dealer" at "state/src/sealing_sessions.rs" breaks "claim 4"
-        Fails "state/tests/writes.rs" "writes::a_session_of_another_dealer_is_refused";
+    SessionOfAnotherDealer "session-of-another-dealer" at "node/state/src/sealing_sessions.rs" breaks "claim 4"
+        Fails "node/state/tests/writes.rs" "writes::a_session_of_another_dealer_is_refused";
     "A complaint about a good fragment blames its author."
-    ComplaintBelieved "complaint-believed" at "state/src/dealings.rs" breaks "claim 6"
-        Fails "state/tests/fragments.rs" "fragments::a_complaint_about_a_good_fragment_blames_the_complainer_and_changes_nothing";
+    ComplaintBelieved "complaint-believed" at "node/state/src/dealings.rs" breaks "claim 6"
+        Fails "node/state/tests/fragments.rs" "fragments::a_complaint_about_a_good_fragment_blames_the_complainer_and_changes_nothing";
 
     "The key of an invitation lets its bearer in, as if it were the machine's own."
-    InvitationLetsIn "invitation-lets-in" at "state/src/query.rs" breaks "claim 24"
-        Fails "state/tests/invitations.rs" "invitations::an_invitation_is_good_for_joining_alone";
+    InvitationLetsIn "invitation-lets-in" at "node/state/src/query.rs" breaks "claim 24"
+        Fails "node/state/tests/invitations.rs" "invitations::an_invitation_is_good_for_joining_alone";
     "A key that one node reports signs tokens for all."
-    IssuerKeyByOneNode "issuer-key-by-one-node" at "state/src/issuers.rs" breaks "claim 23"
-        Fails "state/tests/issuers.rs" "issuers::a_key_counts_while_enough_nodes_see_it";
+    IssuerKeyByOneNode "issuer-key-by-one-node" at "node/state/src/issuers.rs" breaks "claim 23"
+        Fails "node/state/tests/issuers.rs" "issuers::a_key_counts_while_enough_nodes_see_it";
 
     // logins
     "A claim that a token names twice counts as it came last."
-    ClaimTwice "claim-twice" at "logins/src/token.rs" breaks "claim 23"
-        Fails "logins/tests/main.rs" "tokens_that_two_readers_could_understand_differently_are_refused";
+    ClaimTwice "claim-twice" at "protocol/logins/src/token.rs" breaks "claim 23"
+        Fails "protocol/logins/tests/main.rs" "tokens_that_two_readers_could_understand_differently_are_refused";
     "Jobs that outsiders can start count like those of a repository's own people."
-    OutsidersLetIn "outsiders-let-in" at "logins/src/job.rs" breaks "claim 23"
-        Fails "logins/tests/main.rs" "a_job_that_outsiders_can_start_is_in_no_group_but_theirs";
+    OutsidersLetIn "outsiders-let-in" at "protocol/logins/src/job.rs" breaks "claim 23"
+        Fails "protocol/logins/tests/main.rs" "a_job_that_outsiders_can_start_is_in_no_group_but_theirs";
 
     // custody
     "A token is accepted from whoever shows it, whomever it is for."
-    TokenForAnybody "token-for-anybody" at "custody/src/login.rs" breaks "claim 23"
-        Fails "custody/tests/logins.rs" "logins::a_token_counts_only_for_the_key_and_the_cluster_that_it_names";
+    TokenForAnybody "token-for-anybody" at "node/custody/src/login.rs" breaks "claim 23"
+        Fails "node/custody/tests/logins.rs" "logins::a_token_counts_only_for_the_key_and_the_cluster_that_it_names";
     "A login outlives the key that signed its token."
-    LoginOutlivesKey "login-outlives-key" at "custody/src/login.rs" breaks "claim 23"
-        Fails "custody/tests/logins.rs" "logins::a_login_ends_with_its_token_its_key_and_its_platform";
+    LoginOutlivesKey "login-outlives-key" at "node/custody/src/login.rs" breaks "claim 23"
+        Fails "node/custody/tests/logins.rs" "logins::a_login_ends_with_its_token_its_key_and_its_platform";
     "A permit is used with the receipt of another decision."
-    PermitForAnother "permit-for-another" at "custody/src/gate.rs" breaks "fewer than t fragments without t permits"
-        Fails "custody/tests/gate.rs" "gate::permit_and_receipt_of_different_decisions_make_no_grant";
+    PermitForAnother "permit-for-another" at "node/custody/src/gate.rs" breaks "fewer than t fragments without t permits"
+        Fails "node/custody/tests/gate.rs" "gate::permit_and_receipt_of_different_decisions_make_no_grant";
     "A decision is acted on however old it is."
-    LateGrant "late-grant" at "custody/src/gate.rs" breaks "claim 8"
-        Fails "custody/tests/gate.rs" "gate::a_decision_older_than_two_seconds_makes_no_grant";
+    LateGrant "late-grant" at "node/custody/src/gate.rs" breaks "claim 8"
+        Fails "node/custody/tests/gate.rs" "gate::a_decision_older_than_two_seconds_makes_no_grant";
     "Releases go on although log time and the node's clock are far apart."
-    ClocksApartIgnored "clocks-apart-ignored" at "custody/src/gate.rs" breaks "claim 10"
-        Fails "custody/tests/gate.rs" "gate::clocks_sixty_seconds_apart_release_and_one_millisecond_more_refuses_in_both_directions";
+    ClocksApartIgnored "clocks-apart-ignored" at "node/custody/src/gate.rs" breaks "claim 10"
+        Fails "node/custody/tests/gate.rs" "gate::clocks_sixty_seconds_apart_release_and_one_millisecond_more_refuses_in_both_directions";
     "A read is released whatever policy says."
-    PolicyNotAskedAtRelease "policy-not-asked-at-release" at "custody/src/gate.rs" breaks "deny by default"
-        Fails "custody/tests/gate.rs" "gate::every_refusal_has_its_code_and_leaves_a_leaf_that_says_so";
+    PolicyNotAskedAtRelease "policy-not-asked-at-release" at "node/custody/src/gate.rs" breaks "deny by default"
+        Fails "node/custody/tests/gate.rs" "gate::every_refusal_has_its_code_and_leaves_a_leaf_that_says_so";
     "After a change the decision from before it stands, though policy says otherwise now."
-    SecondLookSkipped "second-look-skipped" at "custody/src/gate.rs" breaks "claim 8"
-        Fails "custody/tests/gate.rs" "gate::a_second_look_after_a_change_of_policy_or_a_new_version_sees_it";
+    SecondLookSkipped "second-look-skipped" at "node/custody/src/gate.rs" breaks "claim 8"
+        Fails "node/custody/tests/gate.rs" "gate::a_second_look_after_a_change_of_policy_or_a_new_version_sees_it";
     "Every entry that is not applied yet is taken for harmless, so that no reader waits for it."
-    EverythingHarmless "everything-harmless" at "custody/src/freshness.rs" breaks "claim 8"
-        Found "sim/tests/held_back.rs" "held_back::nodes_that_ignore_policy_changes_yield_t_releases_after_a_revocation";
+    EverythingHarmless "everything-harmless" at "node/custody/src/freshness.rs" breaks "claim 8"
+        Found "testing/simulation/tests/held_back.rs" "held_back::nodes_that_ignore_policy_changes_yield_t_releases_after_a_revocation";
     "The signature of a head is not verified."
-    HeadUnsigned "head-unsigned" at "custody/src/divergence.rs" breaks "claim 22"
-        Fails "custody/tests/heads.rs" "heads::a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster";
+    HeadUnsigned "head-unsigned" at "node/custody/src/divergence.rs" breaks "claim 22"
+        Fails "node/custody/tests/heads.rs" "heads::a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster";
     "Two heads of one node at one index are no evidence."
-    EquivocationIgnored "equivocation-ignored" at "custody/src/divergence.rs" breaks "claim 22"
-        Fails "custody/tests/heads.rs" "heads::two_heads_of_one_node_at_one_index_exclude_it_and_both_are_kept_as_evidence";
+    EquivocationIgnored "equivocation-ignored" at "node/custody/src/divergence.rs" breaks "claim 22"
+        Fails "node/custody/tests/heads.rs" "heads::two_heads_of_one_node_at_one_index_exclude_it_and_both_are_kept_as_evidence";
     "A node that is contradicted and supported by fewer than t goes on."
-    ContradictionIgnored "contradiction-ignored" at "custody/src/divergence.rs" breaks "claim 22"
-        Found "sim/tests/sabotage.rs" "sabotage::nodes_that_go_on_when_they_are_contradicted_are_caught";
+    ContradictionIgnored "contradiction-ignored" at "node/custody/src/divergence.rs" breaks "claim 22"
+        Found "testing/simulation/tests/sabotage.rs" "sabotage::nodes_that_go_on_when_they_are_contradicted_are_caught";
     "A snapshot is taken over without anybody's word for it."
-    SnapshotUnvouched "snapshot-unvouched" at "custody/src/snapshots.rs" breaks "a snapshot is taken only on the word of t others"
-        Fails "custody/tests/snapshots.rs" "snapshots::t_others_are_enough_and_one_fewer_is_not";
+    SnapshotUnvouched "snapshot-unvouched" at "node/custody/src/snapshots.rs" breaks "a snapshot is taken only on the word of t others"
+        Fails "node/custody/tests/snapshots.rs" "snapshots::t_others_are_enough_and_one_fewer_is_not";
     "A node goes on although t others sign another state than its own."
-    OtherStateIgnored "other-state-ignored" at "custody/src/snapshots.rs" breaks "equal chains and state roots at equal index"
-        Fails "custody/tests/snapshots.rs" "snapshots::only_the_node_whose_state_t_others_contradict_finds_out";
+    OtherStateIgnored "other-state-ignored" at "node/custody/src/snapshots.rs" breaks "equal chains and state roots at equal index"
+        Fails "node/custody/tests/snapshots.rs" "snapshots::only_the_node_whose_state_t_others_contradict_finds_out";
     "A checkpoint is cosigned though it could not be remembered."
-    CosignedUnremembered "cosigned-unremembered" at "custody/src/witness.rs" breaks "claim 12"
-        Fails "custody/tests/witness.rs" "witness::a_note_that_is_not_remembered_is_not_cosigned";
+    CosignedUnremembered "cosigned-unremembered" at "node/custody/src/witness.rs" breaks "claim 12"
+        Fails "node/custody/tests/witness.rs" "witness::a_note_that_is_not_remembered_is_not_cosigned";
     "A sealing session is taken for the one that a dealing names."
-    SessionUnnamed "session-unnamed" at "custody/src/fragments.rs" breaks "claim 6"
-        Fails "custody/tests/fragments.rs" "fragments::another_dealer_s_session_is_not_taken_for_the_dealing_s_and_spoils_nothing";
+    SessionUnnamed "session-unnamed" at "node/custody/src/fragments.rs" breaks "claim 6"
+        Fails "node/custody/tests/fragments.rs" "fragments::another_dealer_s_session_is_not_taken_for_the_dealing_s_and_spoils_nothing";
     "Who booted takes part once one other node that takes part has answered."
-    OneAnswerIsEnough "one-answer-is-enough" at "custody/src/admission.rs" breaks "claim 13"
-        Fails "custody/tests/admission.rs" "admission::a_node_is_admitted_by_t_participants_but_not_by_fewer";
+    OneAnswerIsEnough "one-answer-is-enough" at "node/custody/src/admission.rs" breaks "claim 13"
+        Fails "node/custody/tests/admission.rs" "admission::a_node_is_admitted_by_t_participants_but_not_by_fewer";
     "What a node said to an earlier boot is taken for an answer to this one."
-    AnswerToAnyBoot "answer-to-any-boot" at "custody/src/admission.rs" breaks "claim 13"
-        Fails "custody/tests/admission.rs" "admission::an_answer_to_another_boot_by_another_node_or_changed_on_its_way_does_not_count";
+    AnswerToAnyBoot "answer-to-any-boot" at "node/custody/src/admission.rs" breaks "claim 13"
+        Fails "node/custody/tests/admission.rs" "admission::an_answer_to_another_boot_by_another_node_or_changed_on_its_way_does_not_count";
 
     // consensus
     "A node vouches for a booted one although both lack what others reported to it."
     VouchesBehindTheBar "vouches-behind-the-bar" at "consensus/src/handle.rs" breaks "claim 9"
-        Fails "store/tests/boot.rs" "boot::a_member_that_lacks_what_it_heard_of_vouches_only_for_one_that_has_it";
+        Fails "node/store/tests/boot.rs" "boot::a_member_that_lacks_what_it_heard_of_vouches_only_for_one_that_has_it";
     "Readers do not wait until what the node had accepted is applied."
     StaleReads "stale-reads" at "consensus/src/progress.rs" breaks "claim 8"
-        Found "sim/tests/held_back.rs" "held_back::nodes_that_do_not_catch_up_yield_t_releases_after_a_revocation";
+        Found "testing/simulation/tests/held_back.rs" "held_back::nodes_that_do_not_catch_up_yield_t_releases_after_a_revocation";
     "The chain leaves out what an entry says."
     ChainWithoutPayload "chain-without-payload" at "consensus/src/chain.rs" breaks "claim 22"
         Fails "consensus/src/chain.rs" "chain::tests::every_field_of_a_step_changes_the_chain";
@@ -358,76 +358,76 @@ bugs! {
         Fails "consensus/src/receive.rs" "receive::tests::entries_with_a_gap_a_repeat_or_a_falling_or_future_term_are_refused";
     "A leader may log any membership."
     MembershipUnchecked "membership-unchecked" at "consensus/src/receive.rs" breaks "no leader decides who votes"
-        Fails "sim/tests/malicious.rs" "malicious::a_leader_cannot_forge_a_change_of_membership";
+        Fails "testing/simulation/tests/malicious.rs" "malicious::a_leader_cannot_forge_a_change_of_membership";
     "Nodes sign the state root of a snapshot alone, and nothing else that it claims."
     SnapshotMetaUnsigned "snapshot-meta-unsigned" at "consensus/src/snapshot.rs" breaks "a snapshot is taken only on the word of t others"
-        Fails "sim/tests/malicious.rs" "malicious::a_snapshot_with_another_membership_is_refused";
+        Fails "testing/simulation/tests/malicious.rs" "malicious::a_snapshot_with_another_membership_is_refused";
     "A member may raise the term as often as it likes."
     TermsWithoutEnd "terms-without-end" at "consensus/src/receive.rs" breaks "no member ends leader after leader"
-        Fails "store/tests/cluster.rs" "cluster::a_member_that_invents_terms_ends_few_leaders";
+        Fails "node/store/tests/cluster.rs" "cluster::a_member_that_invents_terms_ends_few_leaders";
     "A holder's word on a dealing counts for whatever stands at that index."
-    ConfirmedElsewhere "confirmed-elsewhere" at "state/src/dealings.rs" breaks "docs/specs/sealing.md: a holder's word is of one history"
-        Fails "state/tests/fragments.rs" "fragments::confirmations_of_another_historys_dealing_do_not_count";
+    ConfirmedElsewhere "confirmed-elsewhere" at "node/state/src/dealings.rs" breaks "docs/specs/sealing.md: a holder's word is of one history"
+        Fails "node/state/tests/fragments.rs" "fragments::confirmations_of_another_historys_dealing_do_not_count";
     "Commands are logged whoever signed them, and however often."
-    GarbageLogged "garbage-logged" at "state/src/commands.rs" breaks "what leaves no record is not logged"
-        Fails "state/tests/commands.rs" "commands::refusals_without_a_record_are_sent_before_logging";
+    GarbageLogged "garbage-logged" at "node/state/src/commands.rs" breaks "what leaves no record is not logged"
+        Fails "node/state/tests/commands.rs" "commands::refusals_without_a_record_are_sent_before_logging";
     "A member refuses whoever is further ahead than elections lead, and stays where it is."
     FarTermsRefused "far-terms-refused" at "consensus/src/receive.rs" breaks "no member keeps others apart"
-        Fails "store/tests/cluster.rs" "cluster::members_with_very_different_terms_recover";
+        Fails "node/store/tests/cluster.rs" "cluster::members_with_very_different_terms_recover";
     "A member that enters a later term votes for itself there."
     TermEnteredForItself "term-entered-for-itself" at "consensus/src/receive.rs" breaks "nobody leads a term in which it was not elected"
-        Fails "store/tests/cluster.rs" "cluster::a_leader_that_sees_a_later_term_steps_down";
+        Fails "node/store/tests/cluster.rs" "cluster::a_leader_that_sees_a_later_term_steps_down";
     "Who is told that it leads a later term leads it."
     ElectedByAnswer "elected-by-answer" at "consensus/src/network.rs" breaks "nobody leads a term in which it was not elected"
-        Fails "store/tests/cluster.rs" "cluster::a_leader_cannot_be_talked_into_a_later_term";
+        Fails "node/store/tests/cluster.rs" "cluster::a_leader_cannot_be_talked_into_a_later_term";
     "Whatever a leader says counts, also one that another vote has ended."
     StaleFramesCount "stale-frames-count" at "consensus/src/receive.rs" breaks "who is no leader stops nobody"
-        Fails "store/tests/cluster.rs" "cluster::frames_of_a_false_leader_do_not_stop_a_member_from_applying";
+        Fails "node/store/tests/cluster.rs" "cluster::frames_of_a_false_leader_do_not_stop_a_member_from_applying";
     "Every mark is kept and described, however many come at once."
     EveryMarkKept "every-mark-kept" at "consensus/src/apply.rs" breaks "claim 21"
-        Fails "store/tests/snapshot.rs" "snapshot::marks_that_follow_each_other_closely_keep_few_states";
+        Fails "node/store/tests/snapshot.rs" "snapshot::marks_that_follow_each_other_closely_keep_few_states";
     "A leader believes every follower that there is a later one."
     LaterLeaderBelieved "later-leader-believed" at "consensus/src/network.rs" breaks "one follower does not depose leader after leader"
-        Fails "sim/tests/malicious.rs" "malicious::a_false_later_leader_delays_writes_only_briefly";
+        Fails "testing/simulation/tests/malicious.rs" "malicious::a_false_later_leader_delays_writes_only_briefly";
 
     // store
     "Syncs only pretend."
-    SkipSyncs "skip-syncs" at "store/src/sabotage.rs" breaks "claim 9"
-        Found "sim/tests/skipped_syncs.rs" "skipped_syncs::with_skipped_syncs_acknowledged_writes_and_audit_records_are_lost";
+    SkipSyncs "skip-syncs" at "node/store/src/sabotage.rs" breaks "claim 9"
+        Found "testing/simulation/tests/skipped_syncs.rs" "skipped_syncs::with_skipped_syncs_acknowledged_writes_and_audit_records_are_lost";
     "Whoever appended to the audit log does not wait until it is durable."
-    AuditNotAwaited "audit-not-awaited" at "store/src/audit.rs" breaks "claim 11"
-        Found "sim/tests/sabotage.rs" "sabotage::nodes_that_do_not_wait_for_their_audit_record_are_caught";
+    AuditNotAwaited "audit-not-awaited" at "node/store/src/audit.rs" breaks "claim 11"
+        Found "testing/simulation/tests/sabotage.rs" "sabotage::nodes_that_do_not_wait_for_their_audit_record_are_caught";
     "A sealed value opens at any place of the disk."
-    SealedForAnyPlace "sealed-for-any-place" at "store/src/barrier.rs" breaks "claim 2"
-        Fails "store/src/barrier.rs" "barrier::tests::a_sealed_value_opens_only_at_its_key";
+    SealedForAnyPlace "sealed-for-any-place" at "node/store/src/barrier.rs" breaks "claim 2"
+        Fails "node/store/src/barrier.rs" "barrier::tests::a_sealed_value_opens_only_at_its_key";
 
     "A reader is given a record from memory that a commit has changed."
-    CommittedStaysKnown "committed-stays-known" at "store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
-        Fails "store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
+    CommittedStaysKnown "committed-stays-known" at "node/store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
+        Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
     "A view of an earlier state keeps its records for views of the newest one."
-    OldViewsKeepRecords "old-views-keep-records" at "store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
-        Fails "store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
+    OldViewsKeepRecords "old-views-keep-records" at "node/store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
+        Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
 
     "A second snapshot is written to where the first one waits to come into force."
-    StagingShared "staging-shared" at "store/src/staging.rs" breaks "a forged snapshot changes nothing"
-        Fails "store/tests/staging.rs" "staging::a_second_snapshot_is_not_written_into_one_that_was_checked_nor_into_the_state_in_force";
+    StagingShared "staging-shared" at "node/store/src/staging.rs" breaks "a forged snapshot changes nothing"
+        Fails "node/store/tests/staging.rs" "staging::a_second_snapshot_is_not_written_into_one_that_was_checked_nor_into_the_state_in_force";
     "A snapshot replaces a state that nobody has compared with the others'."
     ReplacedUncompared "replaced-uncompared" at "consensus/src/takeover.rs" breaks "a leader that gives two followers different entries"
-        Fails "store/tests/snapshot.rs" "snapshot::a_snapshot_replaces_a_state_only_once_the_others_agree_with_it";
+        Fails "node/store/tests/snapshot.rs" "snapshot::a_snapshot_replaces_a_state_only_once_the_others_agree_with_it";
 
     // node
     "Heads are passed on without the boot statements under which they were signed."
-    BootsNotPassedOn "boots-not-passed-on" at "member/src/evidence.rs" breaks "claim 22"
-        Fails "sim/tests/malicious.rs" "malicious::two_followers_to_whom_the_leader_shows_different_boots_never_both_go_on";
+    BootsNotPassedOn "boots-not-passed-on" at "node/core/src/evidence.rs" breaks "claim 22"
+        Fails "testing/simulation/tests/malicious.rs" "malicious::two_followers_to_whom_the_leader_shows_different_boots_never_both_go_on";
     "A node forgets at its own boot which boots of the others it vouched to."
-    FenceNotSynced "fence-not-synced" at "member/src/fences.rs" breaks "claim 13"
-        Fails "sim/tests/fences.rs" "fences::a_raised_fence_survives_a_power_cut";
+    FenceNotSynced "fence-not-synced" at "node/core/src/fences.rs" breaks "claim 13"
+        Fails "testing/simulation/tests/fences.rs" "fences::a_raised_fence_survives_a_power_cut";
     "A second process of a node is answered although the first one answers."
-    CopyAnswered "copy-answered" at "member/src/copies.rs" breaks "a copied disk does not displace the original"
-        Found "devcluster/tests/clone.rs" "clone::nodes_that_answer_a_copy_let_it_displace_the_original";
+    CopyAnswered "copy-answered" at "node/core/src/copies.rs" breaks "a copied disk does not displace the original"
+        Found "testing/cluster/tests/clone.rs" "clone::nodes_that_answer_a_copy_let_it_displace_the_original";
     "A fence rises while a frame of the older boot is worked on."
-    FenceRisesAtOnce "fence-rises-at-once" at "member/src/fences.rs" breaks "claim 13"
-        Fails "sim/tests/fences.rs" "fences::a_fence_waits_for_current_frames_then_blocks_the_older_boot";
+    FenceRisesAtOnce "fence-rises-at-once" at "node/core/src/fences.rs" breaks "claim 13"
+        Fails "testing/simulation/tests/fences.rs" "fences::a_fence_waits_for_current_frames_then_blocks_the_older_boot";
     "A node takes unseal keys of somebody who is no operator."
     HolderNoOperator "holder-no-operator" at "node/src/unseal.rs" breaks "claim 7"
         Fails "node/src/unseal/tests.rs" "unseal::tests::only_operators_in_force_and_enough_of_them_make_keys";
@@ -441,7 +441,7 @@ bugs! {
         Fails "client/tests/read.rs" "read::a_wrong_body_is_named_and_another_node_gives_the_right_one";
     "A read asks for the latest version until the nodes happen to agree on it."
     ReadChasesLatest "read-chases-latest" at "client/src/read/rounds.rs" breaks "a busy secret can be read across regions"
-        Found "sim/tests/distant.rs" "distant::a_reader_that_chases_the_latest_version_of_a_busy_secret_starves";
+        Found "testing/simulation/tests/distant.rs" "distant::a_reader_that_chases_the_latest_version_of_a_busy_secret_starves";
     "t equal answers are enough, although another shows a later state."
     LowerVersion "lower-version" at "client/src/round.rs" breaks "reads and writes of one secret are linearizable"
         Fails "client/src/round.rs" "round::tests::t_equal_answers_do_not_outvote_one_from_a_later_state";
@@ -466,82 +466,82 @@ bugs! {
     // Lies of a leader, and of a follower.
     "A leader changes a byte of every payload, the same for all others."
     Forge "forge" at "consensus/src/malice.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::a_leader_that_forges_commands_is_deposed_and_the_others_serve_on";
+        Found "testing/cluster/tests/lying.rs" "lying::a_leader_that_forges_commands_is_deposed_and_the_others_serve_on";
     "A leader changes a byte of every payload for one member only (`fork:2`)."
     Fork "fork" at "consensus/src/malice.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::a_follower_that_gets_forged_entries_freezes_and_the_other_serves";
+        Found "testing/cluster/tests/lying.rs" "lying::a_follower_that_gets_forged_entries_freezes_and_the_other_serves";
     "A leader sends nothing where something was proposed: what it acknowledges is gone."
     Drop "drop" at "consensus/src/malice.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::a_leader_that_drops_what_it_acknowledges_is_deposed_and_the_others_serve_on";
+        Found "testing/cluster/tests/lying.rs" "lying::a_leader_that_drops_what_it_acknowledges_is_deposed_and_the_others_serve_on";
     "A leader sends an earlier payload where another was proposed."
     Replay "replay" at "consensus/src/malice.rs" breaks "claim 22"
-        Found "sim/tests/malicious.rs" "malicious::a_leader_that_replays_commands_is_noticed_by_both_followers_and_deposed";
+        Found "testing/simulation/tests/malicious.rs" "malicious::a_leader_that_replays_commands_is_noticed_by_both_followers_and_deposed";
     "A snapshot is sent with a record that differs."
     ForgedRecords "forged-records" at "consensus/src/malice.rs" breaks "a snapshot is taken only on the word of t others"
-        Found "sim/tests/malicious.rs" "malicious::a_snapshot_with_a_changed_record_is_refused";
+        Found "testing/simulation/tests/malicious.rs" "malicious::a_snapshot_with_a_changed_record_is_refused";
     "A snapshot claims a state root of its own."
     ForgedRoot "forged-root" at "consensus/src/malice.rs" breaks "a snapshot is taken only on the word of t others"
-        Found "sim/tests/malicious.rs" "malicious::a_snapshot_with_a_state_root_that_nobody_signed_is_refused";
+        Found "testing/simulation/tests/malicious.rs" "malicious::a_snapshot_with_a_state_root_that_nobody_signed_is_refused";
     "A snapshot claims to be of another incarnation of the cluster."
     ForeignSnapshot "foreign-snapshot" at "consensus/src/malice.rs" breaks "a snapshot is taken only on the word of t others"
-        Found "sim/tests/malicious.rs" "malicious::a_snapshot_of_another_incarnation_is_refused";
+        Found "testing/simulation/tests/malicious.rs" "malicious::a_snapshot_of_another_incarnation_is_refused";
 
     "A follower acknowledges entries that it does not keep."
     Hollow "hollow" at "consensus/src/malice.rs" breaks "claim 22"
-        Found "sim/tests/malicious.rs" "malicious::after_false_acknowledgements_two_diverging_nodes_never_both_go_on";
+        Found "testing/simulation/tests/malicious.rs" "malicious::after_false_acknowledgements_two_diverging_nodes_never_both_go_on";
 
     // Lies of a node about what it serves.
     "A node releases another fragment, signed as its own."
-    WrongFragment "wrong-fragment" at "custody/src/malice.rs" breaks "claim 6"
-        Found "devcluster/tests/lying.rs" "lying::a_node_that_signs_a_wrong_fragment_is_named_and_the_value_still_read";
+    WrongFragment "wrong-fragment" at "node/custody/src/malice.rs" breaks "claim 6"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_that_signs_a_wrong_fragment_is_named_and_the_value_still_read";
     "A node sends another fragment than the one whose hash it signs."
-    OtherFragmentThanSigned "other-fragment-than-signed" at "custody/src/malice.rs" breaks "claim 6"
-        Found "devcluster/tests/lying.rs" "lying::a_node_that_sends_another_fragment_than_it_signed_is_named_and_the_value_still_read";
+    OtherFragmentThanSigned "other-fragment-than-signed" at "node/custody/src/malice.rs" breaks "claim 6"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_that_sends_another_fragment_than_it_signed_is_named_and_the_value_still_read";
     "A node signs another history."
-    OtherHistory "other-history" at "custody/src/malice.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::a_node_that_signs_another_history_is_outvoted_and_named";
+    OtherHistory "other-history" at "node/custody/src/malice.rs" breaks "claim 22"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_that_signs_another_history_is_outvoted_and_named";
     "A node sends a ciphertext that is not the record's."
-    WrongBody "wrong-body" at "custody/src/malice.rs" breaks "claim 5"
-        Found "devcluster/tests/lying.rs" "lying::a_node_that_sends_another_ciphertext_is_named_and_the_value_still_read";
+    WrongBody "wrong-body" at "node/custody/src/malice.rs" breaks "claim 5"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_that_sends_another_ciphertext_is_named_and_the_value_still_read";
     "A node releases its fragment of another secret under the name of the one that was asked for."
-    OtherSecretsFragment "other-secrets-fragment" at "custody/src/malice.rs" breaks "claim 6"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::a_node_that_releases_its_fragment_of_another_secret_is_named";
+    OtherSecretsFragment "other-secrets-fragment" at "node/custody/src/malice.rs" breaks "claim 6"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_releases_its_fragment_of_another_secret_is_named";
     "A node serves another secret, whole, as the one that was asked for."
-    OtherSecret "other-secret" at "custody/src/malice.rs" breaks "claim 5"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::a_node_that_serves_another_secret_is_named";
+    OtherSecret "other-secret" at "node/custody/src/malice.rs" breaks "claim 5"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_serves_another_secret_is_named";
     "A node serves the version before the latest, and claims to have applied the latest."
-    OldVersion "old-version" at "custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::an_old_version_served_as_the_latest_is_not_accepted";
+    OldVersion "old-version" at "node/custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::an_old_version_served_as_the_latest_is_not_accepted";
     "A node serves an old state, says so, and does not catch up when it is asked to."
-    OldState "old-state" at "custody/src/malice.rs" breaks "claim 8"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::a_node_that_goes_on_serving_an_old_state_is_named";
+    OldState "old-state" at "node/custody/src/malice.rs" breaks "claim 8"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_goes_on_serving_an_old_state_is_named";
     "A node claims an epoch that is not the cluster's."
-    OtherEpoch "other-epoch" at "custody/src/malice.rs" breaks "claim 5"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::a_node_that_claims_another_epoch_is_outvoted";
+    OtherEpoch "other-epoch" at "node/custody/src/malice.rs" breaks "claim 5"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_claims_another_epoch_is_outvoted";
     "A node claims a state far ahead of the one it has."
-    AheadOfItself "ahead-of-itself" at "custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
-        Found "devcluster/tests/lying_serving.rs" "lying_serving::a_node_that_claims_a_later_state_is_ignored";
+    AheadOfItself "ahead-of-itself" at "node/custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
+        Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_claims_a_later_state_is_ignored";
     "A node says that commands are done, and hands them to nobody."
-    DoneByNobody "done-by-nobody" at "member/src/sabotage.rs" breaks "claim 9"
-        Found "devcluster/tests/lying.rs" "lying::a_revocation_works_though_a_node_drops_it_and_says_done";
+    DoneByNobody "done-by-nobody" at "node/core/src/sabotage.rs" breaks "claim 9"
+        Found "testing/cluster/tests/lying.rs" "lying::a_revocation_works_though_a_node_drops_it_and_says_done";
     "A node signs heads of another history."
-    OtherHeads "other-heads" at "member/src/sabotage.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_go_on";
+    OtherHeads "other-heads" at "node/core/src/sabotage.rs" breaks "claim 22"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_go_on";
     "A node releases and does not write it down."
-    Unrecorded "unrecorded" at "member/src/sabotage.rs" breaks "claim 11"
-        Found "devcluster/tests/audit_liars.rs" "audit_liars::a_node_that_releases_without_writing_it_down_is_named_by_its_own_receipt";
+    Unrecorded "unrecorded" at "node/core/src/sabotage.rs" breaks "claim 11"
+        Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_releases_without_writing_it_down_is_named_by_its_own_receipt";
     "A node signs another history of its audit log than the one that was cosigned."
-    ForkedAudit "forked-audit" at "member/src/sabotage.rs" breaks "claim 12"
-        Found "devcluster/tests/audit_liars.rs" "audit_liars::a_node_that_signs_another_history_of_its_audit_log_is_excluded_with_the_evidence_kept";
+    ForkedAudit "forked-audit" at "node/core/src/sabotage.rs" breaks "claim 12"
+        Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_signs_another_history_of_its_audit_log_is_excluded_with_the_evidence_kept";
     "A node hides the end of its audit log and signs the smaller tree."
-    CutAudit "cut-audit" at "member/src/sabotage.rs" breaks "claim 12"
-        Found "devcluster/tests/audit_liars.rs" "audit_liars::a_node_that_hides_the_end_of_its_audit_log_is_named_by_receipt_and_by_anchor";
+    CutAudit "cut-audit" at "node/core/src/sabotage.rs" breaks "claim 12"
+        Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_hides_the_end_of_its_audit_log_is_named_by_receipt_and_by_anchor";
     "A node tells statements as large as one message may be."
-    FatStatements "fat-statements" at "member/src/sabotage.rs" breaks "claim 22"
-        Found "devcluster/tests/lying.rs" "lying::oversized_statements_do_not_block_other_messages";
+    FatStatements "fat-statements" at "node/core/src/sabotage.rs" breaks "claim 22"
+        Found "testing/cluster/tests/lying.rs" "lying::oversized_statements_do_not_block_other_messages";
     "No lie: a node panics when it applies a command."
-    PanicAtApply "panic-at-apply" at "member/src/sabotage.rs" breaks "a node whose agreement ends by a defect ends itself"
-        Found "devcluster/tests/lying.rs" "lying::a_node_whose_agreement_ends_by_a_panic_ends_itself_and_the_others_serve_on";
+    PanicAtApply "panic-at-apply" at "node/core/src/sabotage.rs" breaks "a node whose agreement ends by a defect ends itself"
+        Found "testing/cluster/tests/lying.rs" "lying::a_node_whose_agreement_ends_by_a_panic_ends_itself_and_the_others_serve_on";
 }
 
 #[cfg(test)]
@@ -554,9 +554,9 @@ mod tests {
         let names: BTreeSet<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
         assert_eq!(names.len(), Bug::ALL.len());
         let lies = [
-            "member/src/sabotage.rs",
+            "node/core/src/sabotage.rs",
             "consensus/src/malice.rs",
-            "custody/src/malice.rs",
+            "node/custody/src/malice.rs",
         ];
         let honest = Bug::ALL.iter().filter(|bug| !lies.contains(&bug.site()));
         assert!(honest.count() >= 20);

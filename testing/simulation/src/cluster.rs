@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use symbolon_custody::fragments::HolderError;
-use symbolon_member::{Member, StartError};
+use symbolon_node_core::{Member, StartError};
 use symbolon_state::testing::NodeKeys;
 use symbolon_store::MemoryDisk;
 

@@ -2,7 +2,7 @@
 
 use symbolon_consensus::{Fatal, StartError as ConsensusError, StoreFault};
 use symbolon_custody::fragments::HolderError;
-use symbolon_member::StartError;
+use symbolon_node_core::StartError;
 use symbolon_store::AuditFault;
 
 /// Why a node does not start.

@@ -6,7 +6,7 @@ use crate::site::Site;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use symbolon_member::sabotage::Faces;
+use symbolon_node_core::sabotage::Faces;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 

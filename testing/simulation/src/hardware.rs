@@ -18,10 +18,10 @@ use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::{Ed25519SigningKey, SigningKey};
 use symbolon_custody::boot::{self, PublicKeys};
 use symbolon_custody::fragments::Holder;
-use symbolon_member::fences::Fences;
-use symbolon_member::sabotage::Malice;
-use symbolon_member::succession::known_rosters;
-use symbolon_member::{
+use symbolon_node_core::fences::Fences;
+use symbolon_node_core::sabotage::Malice;
+use symbolon_node_core::succession::known_rosters;
+use symbolon_node_core::{
     AuditMode, Boot, Deeds, Host, Member, NoPlatforms, Parts, StartError, TokenAlone, count_boot, keep_own_boots,
 };
 use symbolon_store::{AuditLog, MemoryDisk, Options, Store};

@@ -6,7 +6,7 @@ use crate::sync::lock;
 use std::sync::{Arc, Mutex};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
-use symbolon_linear::secret::VersionChange as Alteration;
+use symbolon_linearizability::secret::VersionChange as Alteration;
 use symbolon_wire::Code;
 
 /// A place in the history.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use symbolon_member::{Member, status};
+use symbolon_node_core::{Member, status};
 use symbolon_store::MemoryDisk;
 use tokio::time::Instant;
 

@@ -1,4 +1,4 @@
-//! `symbolon-sim`: plays seeds and reports which of them break an invariant.
+//! `symbolon-simulation`: plays seeds and reports which of them break an invariant.
 #![forbid(unsafe_code)]
 
 use clap::Parser;
@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
-use symbolon_sim::campaign;
-use symbolon_sim::history::Event;
-use symbolon_sim::run::{Report, Settings, Tally, run};
+use symbolon_simulation::campaign;
+use symbolon_simulation::history::Event;
+use symbolon_simulation::run::{Report, Settings, Tally, run};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use symbolon_consensus::malice::{Lie, Lies};
 use symbolon_crypto::Hash;
 use symbolon_custody::malice::Lying;
-use symbolon_member::Standing;
+use symbolon_node_core::Standing;
 use symbolon_sabotage::Bug;
 use symbolon_wire::seats::Seats;
 

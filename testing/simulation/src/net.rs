@@ -14,7 +14,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use symbolon_crypto::Hash;
-use symbolon_member::Tasks;
+use symbolon_node_core::Tasks;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, oneshot};
 

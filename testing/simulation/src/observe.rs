@@ -5,7 +5,7 @@ use crate::site::Site;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_member::{Member, Standing, status};
+use symbolon_node_core::{Member, Standing, status};
 
 /// How often the status is read.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use symbolon_crypto::Hash;
-use symbolon_member::machine::ViewAdapter;
-use symbolon_member::{Member, Standing};
+use symbolon_node_core::machine::ViewAdapter;
+use symbolon_node_core::{Member, Standing};
 use symbolon_sabotage::Bug;
 use symbolon_state::query;
 use symbolon_wire::path::Path;
@@ -168,7 +168,7 @@ impl Report {
             Some(nodes) => format!("--losses-of {nodes}"),
             None => format!("--virtual-seconds {}", settings.virtual_seconds),
         };
-        format!("cargo run -p symbolon-sim -- --seeds {seed}..{after} {kind} --verbose")
+        format!("cargo run -p symbolon-simulation -- --seeds {seed}..{after} {kind} --verbose")
     }
 }
 

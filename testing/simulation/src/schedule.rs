@@ -20,7 +20,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_member::Standing;
+use symbolon_node_core::Standing;
 use symbolon_sabotage::Bug;
 use symbolon_wire::v1::{self, request};
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use symbolon_consensus::{Committed, Fatal, Outcome, RecordsMut, StateMachine, View};
-use symbolon_member::machine::NodeMachine;
+use symbolon_node_core::machine::NodeMachine;
 use symbolon_state::entry::Kind;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::PrincipalId;

@@ -19,7 +19,7 @@ use symbolon_consensus::Runtime;
 use symbolon_crypto::provider::{AwsLc, Remembering};
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_member::Standing;
+use symbolon_node_core::Standing;
 use symbolon_sabotage::Bug;
 use symbolon_state::testing::World as Fixture;
 use symbolon_wire::ids::PrincipalId;

@@ -3,7 +3,7 @@
 
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_member::evidence::Boots;
+use symbolon_node_core::evidence::Boots;
 use symbolon_state::testing::World;
 use symbolon_wire::v1::BootKeys;
 

@@ -3,8 +3,8 @@
 
 use std::sync::Mutex;
 use std::time::Instant;
-use symbolon_sim::campaign;
-use symbolon_sim::run::{Settings, Tally, run};
+use symbolon_simulation::campaign;
+use symbolon_simulation::run::{Settings, Tally, run};
 
 fn seeds() -> u64 {
     std::env::var("SYMBOLON_SEEDS").map_or(100, |number| number.parse().expect("a number of seeds"))

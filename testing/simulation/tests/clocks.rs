@@ -1,7 +1,7 @@
 //! Clocks that jump by an hour or stand still: no node releases a version that has expired by its own clock or by log
 //! time. A node more than a minute off log time stops releasing and recovers later; the others serve on.
 
-use symbolon_sim::clocks::{
+use symbolon_simulation::clocks::{
     Asked, EXPIRES_AFTER_MS, How, ODD, RIGHT_FROM_S, Told, UNTIL_S, WRONG_FROM_S, Which, Who, play,
 };
 use symbolon_wire::Code;

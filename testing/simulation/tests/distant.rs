@@ -1,7 +1,7 @@
 //! Nodes at different distances from the leader, and a secret that changes faster than news of it travels.
 
-use symbolon_sim::Bug;
-use symbolon_sim::distant::play;
+use symbolon_simulation::Bug;
+use symbolon_simulation::distant::play;
 
 const SEED: u64 = 7;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::secret::Secret;
 use symbolon_custody::admission::BootId;
-use symbolon_member::fences::Fences;
+use symbolon_node_core::fences::Fences;
 use symbolon_state::testing::World;
 use symbolon_store::{MemoryDisk, Options, Store};
 use symbolon_wire::v1::BootKeys;

@@ -1,8 +1,8 @@
 //! One follower held back: no interleaving of a policy change with reads yields t releases to requests that arrive after
 //! the change was acknowledged.
 
-use symbolon_sim::Bug;
-use symbolon_sim::schedule::{Played, Scenario, play, scenarios};
+use symbolon_simulation::Bug;
+use symbolon_simulation::schedule::{Played, Scenario, play, scenarios};
 
 /// One seed for all interleavings, so that nothing else varies.
 const SEED: u64 = 7;

@@ -1,8 +1,8 @@
 //! Nodes die for good, are restored or replaced, and some come back, under faults. `SYMBOLON_SEEDS` sets the number of seeds.
 
 use std::sync::Mutex;
-use symbolon_sim::campaign;
-use symbolon_sim::run::Settings;
+use symbolon_simulation::campaign;
+use symbolon_simulation::run::Settings;
 
 /// Plays seeds with this many nodes.
 fn holds(nodes: u16, seeds: u64) {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use symbolon_consensus::malice::Lie;
 use symbolon_crypto::provider::Portable;
-use symbolon_member::evidence::Boots;
-use symbolon_sim::Bug;
-use symbolon_sim::malice::{LIAR, Played, Scenario, VICTIM, play};
+use symbolon_node_core::evidence::Boots;
+use symbolon_simulation::Bug;
+use symbolon_simulation::malice::{LIAR, Played, Scenario, VICTIM, play};
 use symbolon_state::testing::World;
 
 const SEEDS: u64 = 5;

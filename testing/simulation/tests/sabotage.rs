@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use symbolon_consensus::malice::Lie;
-use symbolon_sim::malice::{Scenario, VICTIM, play};
-use symbolon_sim::run::Settings;
-use symbolon_sim::{Bug, campaign};
+use symbolon_simulation::malice::{Scenario, VICTIM, play};
+use symbolon_simulation::run::Settings;
+use symbolon_simulation::{Bug, campaign};
 
 const SEEDS: u64 = 20;
 

@@ -2,7 +2,7 @@
 //! panics when an acknowledged log is gone, and here such panics are expected.
 
 use std::collections::BTreeSet;
-use symbolon_sim::run::{Settings, run};
+use symbolon_simulation::run::{Settings, run};
 
 #[test]
 fn with_skipped_syncs_acknowledged_writes_and_audit_records_are_lost() {

@@ -2,7 +2,7 @@
 //! former: every simulated cluster has changed twice.
 
 use symbolon_client::Code;
-use symbolon_sim::succession::{Forgery, newcomer};
+use symbolon_simulation::succession::{Forgery, newcomer};
 
 /// What a client is told while all nodes show it a forged roster.
 fn refusal(forgery: Forgery) -> String {

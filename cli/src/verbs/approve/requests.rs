@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use symbolon_audit::events::request_name;
 use symbolon_client::Client;
-use symbolon_desk::events::request_name;
 use symbolon_gateway::is_refusal;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::{Code, v1};

@@ -3,13 +3,13 @@
 use std::io::{IsTerminal, stdin};
 
 use clap::{Args, Subcommand};
+use symbolon_accounts::address::Address;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::records::{self, DATABASES, Database};
+use symbolon_accounts::server::log_in;
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::rights::Rights;
 use symbolon_gateway::roles::{Gateways, path_of};
-use symbolon_rotation::address::Address;
-use symbolon_rotation::password::Password;
-use symbolon_rotation::records::{self, DATABASES, Database};
-use symbolon_rotation::server::log_in;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 

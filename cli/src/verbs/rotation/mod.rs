@@ -7,15 +7,15 @@ use std::path::{Path as FilePath, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use symbolon_accounts::program::Programs;
+use symbolon_accounts::records::{By, Rotation, change, database, rotation, rotation_path};
+use symbolon_accounts::turn::{Asked, Outcome, Step, Taken, add, add_program, run};
 use symbolon_client::MetadataChange;
 use symbolon_gateway::metrics::of_rotations;
 use symbolon_gateway::overdue::{LATE_MS, Sees};
 use symbolon_gateway::records::{Cluster, failed};
 use symbolon_gateway::rights::Rights;
 use symbolon_gateway::rotations::{self, Times, ended};
-use symbolon_rotation::program::Programs;
-use symbolon_rotation::records::{By, Rotation, change, database, rotation, rotation_path};
-use symbolon_rotation::turn::{Asked, Outcome, Step, Taken, add, add_program, run};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 

@@ -1,9 +1,9 @@
 //! A part of a secret for one variable: programs read user and password apart, and a login that rotates is one secret.
 
 use serde_json::Value;
+use symbolon_accounts::address::Kind;
+use symbolon_accounts::login::Login;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_rotation::address::Kind;
-use symbolon_rotation::login::Login;
 use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;

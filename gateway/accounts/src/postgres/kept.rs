@@ -79,7 +79,7 @@ async fn asked_for(address: &Address, account: &str) -> io::Result<u32> {
     if stream.read_u8().await? != b'S' {
         return Err(io::Error::other("the server does not encrypt"));
     }
-    let tls = TlsConnector::from(Arc::new(symbolon_web::tls().map_err(io::Error::other)?));
+    let tls = TlsConnector::from(Arc::new(symbolon_http::tls().map_err(io::Error::other)?));
     let host = address.host.clone().try_into().map_err(io::Error::other)?;
     question(tls.connect(host, stream).await?, address, account).await
 }

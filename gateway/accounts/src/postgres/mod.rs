@@ -53,7 +53,7 @@ impl Postgres {
             match address.tls {
                 true => {
                     config.ssl_mode(SslMode::Require);
-                    let tls = symbolon_web::tls().map_err(|why| Trouble::new(why, "see the message"))?;
+                    let tls = symbolon_http::tls().map_err(|why| Trouble::new(why, "see the message"))?;
                     Ok(open(&config, MakeRustlsConnect::new(tls)).await)
                 }
                 false => {

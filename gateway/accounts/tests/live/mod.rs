@@ -13,9 +13,9 @@ use async_trait::async_trait;
 pub(crate) use mysql::Mysql;
 pub(crate) use redis::Redis;
 pub(crate) use relay::Relay;
-use symbolon_rotation::address::Address;
-use symbolon_rotation::password::Password;
-use symbolon_rotation::server::log_in;
+use symbolon_accounts::address::Address;
+use symbolon_accounts::password::Password;
+use symbolon_accounts::server::log_in;
 
 #[async_trait]
 pub(crate) trait Live: Send + Sync {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use async_trait::async_trait;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, MySqlConnection, Row};
-use symbolon_rotation::address::Address;
+use symbolon_accounts::address::Address;
 use tempfile::TempDir;
 
 use super::{Live, Running, Session, free_port, started};

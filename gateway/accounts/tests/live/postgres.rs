@@ -2,7 +2,7 @@ use std::os::unix::fs::chown;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use symbolon_rotation::address::Address;
+use symbolon_accounts::address::Address;
 
 use super::{Live, Session};
 use crate::server::{NOBODY, Server, command, programs};

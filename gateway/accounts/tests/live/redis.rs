@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use async_trait::async_trait;
 use redis::aio::MultiplexedConnection;
 use redis::{Client, FromRedisValue, RedisResult, cmd};
-use symbolon_rotation::address::Address;
+use symbolon_accounts::address::Address;
 use tempfile::TempDir;
 
 use super::{Live, Running, Session, free_port, started};

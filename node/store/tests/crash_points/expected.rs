@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_faults::Event;
+use symbolon_fault_injection::Event;
 
 use crate::script::{Node, Step, is_durable, steps};
 

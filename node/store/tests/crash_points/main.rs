@@ -1,6 +1,6 @@
 //! Crashes and bad disks at every index of a scripted run on RocksDB itself.
 //!
-//! The script runs in its own process, with a shim between it and its disk (`symbolon-faults`) that records every
+//! The script runs in its own process, with a shim between it and its disk (`symbolon-fault-injection`) that records every
 //! change. From that journal, the tests reconstruct the disk as each crash would leave it: the process killed, or the
 //! power cut, before each change. Failing changes, a full disk and flipped bits need a process each, because the store
 //! reacts to them. `SYMBOLON_CRASH_STRIDE=1 SYMBOLON_CRASH_SEEDS=100` runs all of them at every index
@@ -26,7 +26,7 @@ use std::process::{Command, Stdio};
 use expected::{Oracle, Reached};
 use script::{Node, Step, steps};
 use symbolon_consensus::StoreFault;
-use symbolon_faults::{Disk, DiskFault, DiskShim, Event, Keep, journal};
+use symbolon_fault_injection::{Disk, DiskFault, DiskShim, Event, Keep, journal};
 use symbolon_store::AuditFault;
 
 /// Threads that check crashes.

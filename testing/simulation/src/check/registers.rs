@@ -5,8 +5,8 @@ use crate::grants::Key;
 use crate::history::{Answer, Call, ChangeKind, Event, Moment, What};
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
-use symbolon_linear::Operation;
-use symbolon_linear::secret::{self, Secret};
+use symbolon_linearizability::Operation;
+use symbolon_linearizability::secret::{self, Secret};
 use symbolon_wire::Code;
 
 pub(super) fn check(events: &[Event]) -> Vec<String> {
@@ -16,7 +16,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     for key in Key::all() {
         let of_key: Vec<_> = operations.iter().filter_map(|one| about(one, key, &agents)).collect();
         // Every agent counts as registered from the start: none reads before its registration.
-        if let Err(fault) = symbolon_linear::check(Secret::new(0, BTreeSet::new()), &of_key) {
+        if let Err(fault) = symbolon_linearizability::check(Secret::new(0, BTreeSet::new()), &of_key) {
             violations.push(format!("{}: {fault}", key.path()));
         }
     }
@@ -178,7 +178,7 @@ mod tests {
     use super::super::broken::{KEY, history};
     use super::*;
     use crate::grants::Grants;
-    use symbolon_linear::secret::VersionChange as Alteration;
+    use symbolon_linearizability::secret::VersionChange as Alteration;
 
     fn write(op: u64, version: u64, mark: u8) -> What {
         let call = Call::Write {

@@ -8,7 +8,7 @@ use crate::history::{Answer, Call, Event, What};
 use crate::limits::NODES;
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
-use symbolon_linear::secret::VersionChange;
+use symbolon_linearizability::secret::VersionChange;
 
 /// How many nodes were checked for an operation, and how many of them know the chain value.
 #[derive(Clone, Copy, Default)]

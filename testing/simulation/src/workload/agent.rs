@@ -9,7 +9,7 @@ use std::sync::Arc;
 use symbolon_client::{Client, Code, Identity, Level, Opened, PutOptions, Who, v1};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
-use symbolon_linear::secret::VersionChange;
+use symbolon_linearizability::secret::VersionChange;
 use symbolon_wire::Message;
 use symbolon_wire::roster::Roster;
 

@@ -13,7 +13,7 @@ use symbolon_client::{Client, Endpoint, Identity, Options};
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sealing::SealingKeyPair;
 use symbolon_crypto::secret::Secret;
-use symbolon_member::succession::learn;
+use symbolon_node_core::succession::learn;
 use symbolon_wire::Message;
 use symbolon_wire::roster::{Node, Roster};
 use symbolon_wire::rosters::Rosters;
