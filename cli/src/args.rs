@@ -1,8 +1,8 @@
 //! The grammar of the command line. Each verb's module defines its own arguments.
 
 use clap::{Parser, Subcommand};
+use symbolon_cli_common::settings::Global;
 
-use crate::settings::Global;
 use crate::verbs;
 
 /// Symbolon: secrets that no single node can read.
@@ -75,7 +75,7 @@ pub(crate) enum Verb {
     /// Run a cluster on this machine until Ctrl-C
     Dev(verbs::dev::Dev),
     /// Show on real processes that no node ever holds a value
-    Demo(verbs::demo::Demo),
+    Demo(symbolon_demos::Demo),
     /// Make the genesis roster of a new cluster
     Init(verbs::init::Init),
     /// Make, list, add, remove or replace operators
@@ -97,7 +97,7 @@ pub(crate) enum Verb {
     /// Change a value in your editor
     Edit(verbs::edit::Edit),
     /// Find the keys that lie around in files and in git, offline
-    Scan(verbs::scan::Scan),
+    Scan(symbolon_scan::Scan),
     /// Take over secrets from .env files, Vault, folders, other clusters
     Import(verbs::import::Import),
     /// List a folder
@@ -146,12 +146,12 @@ pub(crate) enum Verb {
     /// Show what an agent may read, or who may read a secret
     Access(verbs::access::Access),
     /// Run a command with secrets, or with keys that it can only use
-    Run(Box<verbs::run::Run>),
+    Run(Box<symbolon_run::Run>),
     /// Take keys out of MCP clients' settings; servers still use them
     #[command(subcommand)]
-    Mcp(verbs::mcp::Mcp),
+    Mcp(symbolon_mcp::Mcp),
     /// Show what commands did with keys through --proxy
-    Runs(verbs::runs::Runs),
+    Runs(symbolon_run::runs::Runs),
     /// Show every node's state
     Status(verbs::status::Status),
     /// Show, verify or export the nodes' audit logs

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use serde_json::Value;
-
-use crate::dotenv;
-use crate::verbs::mcp::message;
-use crate::verbs::run::bindings;
+use symbolon_cli_common::dotenv;
+use symbolon_mcp::message;
+use symbolon_run::bindings;
 
 /// A `.env` file parses or is rejected, and each value that it yields can be written and read back.
 pub fn dotenv(data: &[u8]) {

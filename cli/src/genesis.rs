@@ -3,6 +3,7 @@
 //! and node makes.
 
 use bytes::Bytes;
+use symbolon_cli_common::failure::{Error, local};
 use symbolon_client::Identity;
 use symbolon_crypto::Hash;
 use symbolon_crypto::provider::AwsLc;
@@ -10,8 +11,6 @@ use symbolon_wire::limits::ROSTER_BYTES_MAX;
 use symbolon_wire::roster::{Roster, RosterError};
 use symbolon_wire::statements::roster_signature;
 use symbolon_wire::{Code, Message, v1};
-
-use crate::failure::{Error, local};
 
 /// A roster of valid form, whose signatures may be missing.
 #[derive(Debug)]

@@ -1,8 +1,7 @@
 //! What the runner of GitHub Actions reads: files with variables, and commands in a step's output.
 
+use symbolon_cli_common::output::say;
 use zeroize::Zeroizing;
-
-use crate::output::say;
 
 /// Writes a variable as `$GITHUB_ENV` takes it, over as many lines as the value has.
 pub(crate) fn lines(name: &str, value: &str) -> Zeroizing<String> {

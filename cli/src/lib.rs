@@ -5,48 +5,34 @@
 //! system file, or its default. Errors say what failed, why, and what to do next; each has a stable code that also
 //! determines the exit code.
 //!
-//! Each verb is a module under `verbs`; it gets [`settings::Settings`] and returns the exit code.
+//! Each verb is a module under `verbs`; it gets [`Settings`] and returns the exit code.
 #![forbid(unsafe_code)]
 
-mod agree;
 mod args;
-mod child;
-mod consent;
-mod dotenv;
 mod error_advice;
-mod failure;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod genesis;
 mod github;
 mod habits;
-mod limits;
-mod names;
-mod output;
-mod passphrase;
 mod platforms;
-mod progress;
-mod references;
-mod runs;
-mod session;
-mod settings;
 mod systemd;
-mod text;
-mod times;
+mod unknown_key;
 mod upgrade;
-mod values;
+mod usage;
 mod verbs;
-mod waiting;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use symbolon_wire::codes::Exit;
+use symbolon_cli_common::failure;
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::settings::{Places, Settings, Variables};
+use symbolon_run::child;
 
 use crate::args::Arguments;
-use crate::failure::{Error, from_clap, local};
-use crate::settings::{Places, Settings, Variables};
+use crate::usage::from_clap;
 
 /// Runs the command with these arguments, the program's name first.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -82,7 +68,7 @@ fn run(arguments: Arguments) -> Result<u8, Error> {
     if let Some(code) = verbs::offline(&arguments.verb, &arguments.global, &variables)? {
         return Ok(code);
     }
-    let settings = Settings::resolve(arguments.global, &variables, &Places::of_this_process()?)?;
+    let settings = Settings::resolve(arguments.global, &variables, &Places::new(&variables)?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("the runtime could not start: {error}")))?;
     let done = runtime.block_on(verbs::run(arguments.verb, settings));
@@ -90,6 +76,3 @@ fn run(arguments: Arguments) -> Result<u8, Error> {
     runtime.shutdown_background();
     done
 }
-
-/// Exit code of a verb that succeeded.
-pub(crate) const DONE: u8 = Exit::Ok as u8;

@@ -1,10 +1,9 @@
 //! The platforms whose tokens a cluster can accept: which claims say who a job is, and how their names are found.
 
 use serde::Deserialize;
+use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_http::{Get, get};
 use symbolon_wire::v1;
-
-use crate::failure::{Error, local, usage};
 
 /// A platform, as `issuer add` knows it.
 pub(crate) struct Platform {
@@ -222,9 +221,12 @@ impl Platform {
     pub(crate) fn find(name: &str) -> Result<&'static Self, Error> {
         PLATFORMS.iter().find(|one| one.name == name).ok_or_else(|| {
             let names: Vec<&str> = PLATFORMS.iter().map(|one| one.name).collect();
-            usage(format!("no platform is called {}", crate::output::printable(name)))
-                .because(format!("known are {}", names.join(", ")))
-                .next("symbolon issuer add oidc --url https://…   (for any other)")
+            usage(format!(
+                "no platform is called {}",
+                symbolon_cli_common::output::printable(name)
+            ))
+            .because(format!("known are {}", names.join(", ")))
+            .next("symbolon issuer add oidc --url https://…   (for any other)")
         })
     }
 
@@ -342,7 +344,7 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Err
             let told = format!(
                 "tokens of {} have an id in place of {}",
                 issuer.name,
-                crate::output::printable(text)
+                symbolon_cli_common::output::printable(text)
             );
             Err(usage(told)
                 .because(place)
@@ -364,7 +366,10 @@ fn given(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Error> {
     for part in text.split(',') {
         let (claim, value) = part.split_once('=').unwrap_or((part, ""));
         if value.is_empty() || !issuer.who.iter().any(|who| who == claim) {
-            let told = format!("{} does not identify a job permanently", crate::output::printable(part));
+            let told = format!(
+                "{} does not identify a job permanently",
+                symbolon_cli_common::output::printable(part)
+            );
             return Err(usage(told).next(format!("name {}=…", issuer.who.join("=… or "))));
         }
         claims.push((claim.to_owned(), value.to_owned()));

@@ -1,9 +1,8 @@
 //! Names the nodes that keep a new command from working.
 
+use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
 use symbolon_wire::{Code, FEATURE_LEVEL};
-
-use crate::failure::Error;
 
 /// `node 2 runs an earlier build`, unless the cluster knows all that this build does.
 pub(crate) async fn lagging(client: &Client) -> Option<String> {

@@ -1,6 +1,8 @@
-//! Follows the nodes' audit logs, and tells people what they should know. No node waits for any of it.
+//! Reads and follows the nodes' audit logs, and sends notifications. No node waits for any of it.
 #![forbid(unsafe_code)]
 
 pub mod events;
 pub mod follow;
+pub mod labels;
+pub mod scan;
 pub mod webhook;

@@ -7,42 +7,44 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use symbolon_client::{AuditRange, Client};
+use symbolon_client::{AuditRange, Client, Error};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
+use symbolon_settings::errors::{file, usage};
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 
-use crate::failure::{Error, file, usage};
-use symbolon_audit::follow::{Entry, decode};
+use crate::follow::{Entry, decode};
 
 /// A node's own clock and log time are at most this far apart while it decides.
 const CLOCKS_APART_MS: u64 = 60_000;
 
 /// A span of time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
-    pub(super) since_ms: u64,
-    pub(super) until_ms: u64,
+pub struct Span {
+    /// Its start, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Its end, in milliseconds since 1970.
+    pub until_ms: u64,
 }
 
 /// How much a scan has covered.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Scanned {
+pub struct Scanned {
     /// Entries that were read.
-    pub(super) entries: u64,
+    pub entries: u64,
     /// Older entries that neither the node nor a given folder has.
-    pub(super) archived: u64,
+    pub archived: u64,
 }
 
 /// Archive files, by node and first entry.
 #[derive(Debug, Default)]
-pub(super) struct Archives(BTreeMap<(u16, u64), PathBuf>);
+pub struct Archives(BTreeMap<(u16, u64), PathBuf>);
 
 impl Archives {
     /// Finds the archive files in these folders.
-    pub(super) fn open(folders: &[PathBuf]) -> Result<Self, Error> {
+    pub fn open(folders: &[PathBuf]) -> Result<Self, Error> {
         let mut found = BTreeMap::new();
         for folder in folders {
             let before = found.len();
@@ -97,7 +99,7 @@ fn read(path: &Path, most: usize) -> Result<Vec<Bytes>, Error> {
 }
 
 /// Passes each entry of a node's log in this span to `take`, oldest first.
-pub(super) async fn scan(
+pub async fn scan(
     client: &Client,
     node: u16,
     span: Span,

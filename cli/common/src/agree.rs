@@ -6,19 +6,19 @@ use crate::failure::{Error, local, usage};
 use crate::settings::Settings;
 
 /// What is about to be signed.
-pub(crate) struct Signing {
+pub struct Signing {
     /// Its hash, in hex.
-    pub(crate) hash: String,
+    pub hash: String,
     /// What the hash identifies, for messages: "the command of that body hash".
-    pub(crate) what: &'static str,
+    pub what: &'static str,
     /// The command that shows it.
-    pub(crate) look: String,
+    pub look: String,
     /// The command that signs it by its hash.
-    pub(crate) named: String,
+    pub named: String,
 }
 
 /// Fails unless the caller named the right hash, or the user sees the content now and agrees on a terminal.
-pub(crate) fn agreed(
+pub fn agreed(
     signing: &Signing,
     named: Option<&str>,
     settings: &Settings,
@@ -47,7 +47,7 @@ pub(crate) fn agreed(
 }
 
 /// Asks whether to go on; fails unless the user agrees on a terminal.
-pub(crate) fn to(question: &str) -> Result<(), Error> {
+pub fn to(question: &str) -> Result<(), Error> {
     if !std::io::stdin().is_terminal() {
         return Err(usage("nothing was changed: nobody is there to agree").next("add --yes"));
     }
@@ -58,7 +58,7 @@ pub(crate) fn to(question: &str) -> Result<(), Error> {
 }
 
 /// Asks the user on the terminal.
-pub(crate) fn answer(question: &str) -> Result<String, Error> {
+pub fn answer(question: &str) -> Result<String, Error> {
     let (mut output, mut answer) = (std::io::stderr(), String::new());
     write!(output, "{question} ")
         .and_then(|()| output.flush())

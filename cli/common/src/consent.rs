@@ -10,7 +10,7 @@ use crate::session::endpoint;
 use crate::settings::{Readers, Settings, replace_file};
 
 /// A file beside the user's configuration, with one line for each consent: `GENESIS-HASH SUBJECT`.
-pub(crate) struct Consents {
+pub struct Consents {
     file: PathBuf,
     lines: BTreeSet<String>,
     /// The genesis hash of the selected cluster, in hex. It is empty if no cluster is selected.
@@ -20,9 +20,10 @@ pub(crate) struct Consents {
 }
 
 impl Consents {
-    pub(crate) fn load(file: PathBuf, settings: &Settings) -> Result<Self, Error> {
+    /// Reads the consents in this file. A missing file has none.
+    pub fn load(file: PathBuf, settings: &Settings) -> Result<Self, Error> {
         let text = match file.exists() {
-            true => crate::text::read(&file)?,
+            true => symbolon_settings::text::read(&file)?,
             false => String::new(),
         };
         // Without a valid address nothing can be read, and connecting reports the reason.
@@ -36,13 +37,13 @@ impl Consents {
     }
 
     /// Returns whether the user has never agreed to anything here, for any cluster.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
     /// Returns whether the user has agreed to `subject` for the selected cluster. A consent from an earlier build is bound
     /// to the first cluster that uses it.
-    pub(crate) fn covers(&mut self, subject: &str) -> bool {
+    pub fn covers(&mut self, subject: &str) -> bool {
         if self.lines.contains(&self.line(subject)) {
             return true;
         }
@@ -56,7 +57,8 @@ impl Consents {
         is_unbound
     }
 
-    pub(crate) fn add(&mut self, subjects: impl IntoIterator<Item = String>) -> Result<(), Error> {
+    /// Records the user's consent to these subjects, for the selected cluster.
+    pub fn add(&mut self, subjects: impl IntoIterator<Item = String>) -> Result<(), Error> {
         for subject in subjects {
             self.lines.remove(&subject);
             self.lines.insert(self.line(&subject));

@@ -8,20 +8,22 @@ use zeroize::Zeroizing;
 use crate::failure::{Error, usage};
 
 /// One variable, with its value as a program gets it.
-pub(crate) struct Variable {
-    pub(crate) name: String,
-    pub(crate) value: Zeroizing<String>,
+pub struct Variable {
+    /// The variable's name.
+    pub name: String,
+    /// The variable's value, without its quotes.
+    pub value: Zeroizing<String>,
     /// Whether it holds a `#` without quotes, behind which some libraries read nothing.
-    pub(crate) has_sign: bool,
+    pub has_sign: bool,
     /// The first variable that it names with `${NAME}`, and that has no value.
-    pub(crate) unset: Option<String>,
+    pub unset: Option<String>,
     /// Where its value is in the text, with its quotes.
-    pub(crate) at: Range<usize>,
+    pub at: Range<usize>,
 }
 
 impl Variable {
     /// One that is in no file.
-    pub(crate) fn new(name: &str, value: &str) -> Self {
+    pub fn new(name: &str, value: &str) -> Self {
         Self {
             name: name.to_owned(),
             value: Zeroizing::new(value.to_owned()),
@@ -32,7 +34,7 @@ impl Variable {
     }
 
     /// Its quotation mark in this text, if any, and what stands within.
-    pub(crate) fn written<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
+    pub fn written<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
         let whole = text.get(self.at.clone()).unwrap_or_default();
         let within = |quote| Some((quote, whole.strip_prefix(quote)?.strip_suffix(quote)?));
         ["'", "\"", "`"].into_iter().find_map(within).unwrap_or(("", whole))
@@ -43,7 +45,7 @@ impl Variable {
 type Proxied<'a> = Vec<(usize, &'a str)>;
 
 /// Reads a file. Errors name the line, but never quote it.
-pub(crate) fn parse(text: &str) -> Result<Vec<Variable>, Error> {
+pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
     let (variables, proxied) = parse_beside(text, Vec::new())?;
     match proxied.first() {
         Some((line, _)) => Err(usage(format!("line {line} is no NAME=value"))),
@@ -52,7 +54,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Variable>, Error> {
 }
 
 /// Reads the file of a project, which may have lines `proxy API=PATH`. Variables that are `set` keep their values, and are left out.
-pub(crate) fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Proxied<'_>), Error> {
+pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Proxied<'_>), Error> {
     let (given, mut variables, mut proxied) = (set.len(), set, Vec::new());
     let (mut rest, mut line) = (text, 1);
     while let Some(first) = rest.split_inclusive('\n').next() {
@@ -255,7 +257,7 @@ fn length_of(text: &str, above: &[Variable]) -> usize {
 }
 
 /// Writes a variable as shells and common libraries read it, over several lines if the value has them.
-pub(crate) fn line(name: &str, value: &str) -> Zeroizing<String> {
+pub fn line(name: &str, value: &str) -> Zeroizing<String> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@%+,=".contains(letter);
     let mut line = Zeroizing::new(String::with_capacity(name.len() + 2 * value.len() + 4));
     line.push_str(name);
@@ -282,7 +284,7 @@ pub(crate) fn line(name: &str, value: &str) -> Zeroizing<String> {
 
 /// Writes a variable as `docker run --env-file` reads it: everything behind the equals sign belongs to the value. `None` if
 /// the value has several lines.
-pub(crate) fn bare_line(name: &str, value: &str) -> Option<Zeroizing<String>> {
+pub fn bare_line(name: &str, value: &str) -> Option<Zeroizing<String>> {
     let one_line = !value.contains(['\n', '\r', '\0']);
     one_line.then(|| Zeroizing::new(format!("{name}={value}\n")))
 }

@@ -3,7 +3,7 @@
 //! `http_proxy-` for `http_proxy`, and `api-key-` for `apiKey`.
 
 /// The variable for a secret of this name.
-pub(crate) fn variable(name: &str) -> String {
+pub fn variable(name: &str) -> String {
     let digit = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     let Some(written) = name.strip_suffix('-').filter(|written| !written.is_empty()) else {
@@ -24,7 +24,7 @@ pub(crate) fn variable(name: &str) -> String {
 }
 
 /// The name of the secret for a variable; [`variable`] gives the variable back, unless it is a property with dots.
-pub(crate) fn secret(variable: &str) -> String {
+pub fn secret(variable: &str) -> String {
     // `spring.datasource.password` is SPRING_DATASOURCE_PASSWORD as a variable.
     if variable.contains('.') || !variable.contains(|c: char| c.is_ascii_lowercase()) {
         return variable.to_ascii_lowercase();

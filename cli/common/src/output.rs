@@ -14,7 +14,7 @@ use crate::failure::{Error, local, usage};
 /// How data is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Format {
+pub enum Format {
     /// For people
     #[default]
     Table,
@@ -28,26 +28,28 @@ pub(crate) enum Format {
 
 /// Named fields in order. Names end with the unit; times are RFC 3339; bytes are hex.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Record(Vec<(&'static str, Value)>);
+pub struct Record(Vec<(&'static str, Value)>);
 
 impl Record {
-    pub(crate) fn new() -> Self {
+    /// Creates a record without fields.
+    pub fn new() -> Self {
         Self::default()
     }
 
-    pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+    /// Appends a field.
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.0.push((name, value.into()));
         self
     }
 
     /// Keeps only these fields, in the record's order.
-    pub(crate) fn only(mut self, names: &[&str]) -> Self {
+    pub fn only(mut self, names: &[&str]) -> Self {
         self.0.retain(|(name, _)| names.contains(name));
         self
     }
 
     /// The text of a field; empty if there is none.
-    pub(crate) fn text(&self, name: &str) -> &str {
+    pub fn text(&self, name: &str) -> &str {
         self.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
@@ -72,19 +74,21 @@ impl Serialize for Record {
 
 /// How data is written to stdout.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Output {
-    pub(crate) format: Format,
-    pub(crate) field: Option<String>,
+pub struct Output {
+    /// The format of `--output`.
+    pub format: Format,
+    /// The only field to print, from `--field`.
+    pub field: Option<String>,
 }
 
 impl Output {
     /// Whether the output is for people, who want it short.
-    pub(crate) fn for_people(&self) -> bool {
+    pub fn for_people(&self) -> bool {
         self.format == Format::Table && self.field.is_none()
     }
 
     /// Writes a table for people, with an extra line below each record for what does not fit.
-    pub(crate) fn folded(&self, rows: &[(Record, String)], nothing: &str) -> Result<(), Error> {
+    pub fn folded(&self, rows: &[(Record, String)], nothing: &str) -> Result<(), Error> {
         if rows.is_empty() {
             say(nothing);
         }
@@ -92,7 +96,7 @@ impl Output {
     }
 
     /// Writes a list; an empty table prints `nothing` on stderr.
-    pub(crate) fn list(&self, records: &[Record], nothing: &str) -> Result<(), Error> {
+    pub fn list(&self, records: &[Record], nothing: &str) -> Result<(), Error> {
         if records.is_empty() && self.format == Format::Table {
             say(nothing);
         }
@@ -100,12 +104,12 @@ impl Output {
     }
 
     /// Writes one object.
-    pub(crate) fn one(&self, record: &Record) -> Result<(), Error> {
+    pub fn one(&self, record: &Record) -> Result<(), Error> {
         write_all(&self.render_one(record)?)
     }
 
     /// Writes a record as soon as it comes: a JSON line for programs, a plain line for people.
-    pub(crate) fn streamed(&self, record: &Record, line: &str) -> Result<(), Error> {
+    pub fn streamed(&self, record: &Record, line: &str) -> Result<(), Error> {
         match (&self.field, self.format) {
             (None, Format::Table) => write_all(&format!("{}\n", printable(line))),
             (None, _) => write_all(&json_line(record)?),
@@ -114,7 +118,7 @@ impl Output {
     }
 
     /// As [`Self::streamed`]; false once the reader is gone.
-    pub(crate) fn streamed_to_somebody(&self, record: &Record, line: &str) -> Result<bool, Error> {
+    pub fn streamed_to_somebody(&self, record: &Record, line: &str) -> Result<bool, Error> {
         let text = match (&self.field, self.format) {
             (Some(field), _) => one_field(record, field)?,
             (None, Format::Table) => format!("{}\n", printable(line)),
@@ -177,14 +181,14 @@ fn cell(value: &Value) -> String {
 }
 
 /// Replaces characters with which text from elsewhere could control the terminal, or hide or reorder output.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if is_deceptive(c) { '\u{fffd}' } else { c })
         .collect()
 }
 
 /// The lines that differ between two texts, with their neighbours.
-pub(crate) fn changes(before: &str, after: &str) -> String {
+pub fn changes(before: &str, after: &str) -> String {
     let mut told = String::new();
     let changes = TextDiff::from_lines(before, after);
     for group in changes.grouped_ops(1) {
@@ -197,7 +201,7 @@ pub(crate) fn changes(before: &str, after: &str) -> String {
 }
 
 /// A table for people.
-pub(crate) fn table(records: &[Record]) -> String {
+pub fn table(records: &[Record]) -> String {
     let Some(first) = records.first() else {
         return String::new();
     };
@@ -234,24 +238,26 @@ fn json(value: &impl Serialize) -> Result<String, Error> {
         .map_err(|error| local(format!("JSON: {error}")))
 }
 
-pub(crate) fn json_line(value: &Record) -> Result<String, Error> {
+/// Formats a record as one line of JSON.
+pub fn json_line(value: &Record) -> Result<String, Error> {
     serde_json::to_string(value)
         .map(|text| text + "\n")
         .map_err(|error| local(format!("JSON: {error}")))
 }
 
-pub(crate) fn yaml(value: &impl Serialize) -> Result<String, Error> {
+/// Formats a value as a YAML document.
+pub fn yaml(value: &impl Serialize) -> Result<String, Error> {
     let text = serde_saphyr::to_string(value).map_err(|error| local(format!("YAML: {error}")))?;
     Ok(if text.ends_with('\n') { text } else { text + "\n" })
 }
 
 /// Writes to stdout. A closed pipe is no failure: its reader has seen enough.
-pub(crate) fn write_all(text: &str) -> Result<(), Error> {
+pub fn write_all(text: &str) -> Result<(), Error> {
     write_bytes(text.as_bytes())
 }
 
 /// As [`write_all`], for values.
-pub(crate) fn write_bytes(bytes: &[u8]) -> Result<(), Error> {
+pub fn write_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_or_closed(bytes).map(|_| ())
 }
 
@@ -266,7 +272,7 @@ fn write_or_closed(bytes: &[u8]) -> Result<bool, Error> {
 }
 
 /// Prints a message on stderr.
-pub(crate) fn say(text: &str) {
+pub fn say(text: &str) {
     let mut stderr = io::stderr().lock();
     // While a command has the terminal, a new line needs a carriage return.
     let end = if stderr.is_terminal() { "\r\n" } else { "\n" };
@@ -275,12 +281,12 @@ pub(crate) fn say(text: &str) {
 }
 
 /// Prints what the user may do next.
-pub(crate) fn say_next(steps: &[String]) {
+pub fn say_next(steps: &[String]) {
     steps.iter().for_each(|step| say(&format!("  next     {step}")));
 }
 
 /// A number with a comma after each three digits.
-pub(crate) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev();
     let groups: Vec<String> = groups
@@ -290,7 +296,7 @@ pub(crate) fn grouped(number: u64) -> String {
 }
 
 /// A count with its noun, in the singular or plural.
-pub(crate) fn counted(count: usize, one: &str, more: &str) -> String {
+pub fn counted(count: usize, one: &str, more: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { more })
 }
 

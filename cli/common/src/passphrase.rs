@@ -20,7 +20,7 @@ const TRIES: usize = 3;
 static OPENED: Mutex<BTreeMap<PathBuf, Arc<Identity>>> = Mutex::new(BTreeMap::new());
 
 /// Whether the file is an identity with a passphrase.
-pub(crate) fn guards(path: &Path) -> bool {
+pub fn guards(path: &Path) -> bool {
     path.is_file() && matches!(Identity::load(path), Err(IdentityError::Locked { .. }))
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Re
 }
 
 /// Asks for a new one, twice.
-pub(crate) fn choose() -> Result<SecretBytes, Error> {
+pub fn choose() -> Result<SecretBytes, Error> {
     let hidden = Hidden::begin();
     for _ in 0..TRIES {
         let typed = hidden

@@ -11,7 +11,7 @@ use crate::failure::colour;
 use crate::limits::PROGRESS_AFTER;
 
 /// Awaits `work`; if that takes long and stderr is a terminal, says what is being waited for.
-pub(crate) async fn while_waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
+pub async fn while_waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     if !std::io::stderr().is_terminal() {
         return work.await;
@@ -38,14 +38,14 @@ pub(crate) async fn while_waiting<T>(what: &str, work: impl Future<Output = T>) 
 }
 
 /// A line that says how far something is that goes on without this command. Without a terminal, each step is a line of its own.
-pub(crate) struct Steps {
+pub struct Steps {
     bar: Option<ProgressBar>,
     last: std::cell::RefCell<String>,
 }
 
 impl Steps {
     /// `ends` says what Ctrl-C does.
-    pub(crate) fn new(ends: &str) -> Self {
+    pub fn new(ends: &str) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::new_spinner().with_prefix(ends.to_owned());
             // If the library refuses the template, only the style is lost.
@@ -62,7 +62,7 @@ impl Steps {
     }
 
     /// Shows the step.
-    pub(crate) fn tell(&self, step: &str) {
+    pub fn tell(&self, step: &str) {
         if *self.last.borrow() == step {
             return;
         }
@@ -74,7 +74,7 @@ impl Steps {
     }
 
     /// Removes the line.
-    pub(crate) fn end(self) {
+    pub fn end(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
         }

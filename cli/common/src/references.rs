@@ -14,24 +14,26 @@ use crate::output::{printable, say};
 use crate::settings::{AGREED_REFERENCES, Settings};
 
 /// In a file with neither this line nor a reference, each value is a path.
-pub(crate) const MARK: &str = "# symbolon: keys are references";
-pub(crate) const PREFIX: &str = "symbolon:";
+pub const MARK: &str = "# symbolon: keys are references";
+/// The start of a value that refers to a secret.
+pub const PREFIX: &str = "symbolon:";
 
 /// Begins a reference whose key only the proxy gets: `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
-pub(crate) const PROXY: &str = "proxy:";
+pub const PROXY: &str = "proxy:";
 
 /// Returns whether this is a file with references. Tools and people drop comments, so a reference counts like the mark.
-pub(crate) fn has_references(text: &str) -> bool {
+pub fn has_references(text: &str) -> bool {
     let parsed = || crate::dotenv::parse_beside(text, Vec::new());
     is_marked(text) || parsed().is_ok_and(|(variables, _)| variables.iter().any(|one| target(one, text).is_some()))
 }
 
-pub(crate) fn is_marked(text: &str) -> bool {
+/// Returns whether the text contains the line [`MARK`].
+pub fn is_marked(text: &str) -> bool {
     text.lines().any(|line| line.trim() == MARK)
 }
 
 /// The path that a variable of this text refers to. `symbolon://` begins the address of a cluster.
-pub(crate) fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
+pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
     let is_own = variable.written(text).1.starts_with(PREFIX);
     variable
         .value
@@ -40,13 +42,15 @@ pub(crate) fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> 
 }
 
 /// The lines `NAME=PATH` that the user has agreed to for one file. They lie beside the configuration.
-pub(crate) struct Agreed {
+pub struct Agreed {
     of: PathBuf,
-    pub(crate) consents: Consents,
+    /// The stored consents.
+    pub consents: Consents,
 }
 
 impl Agreed {
-    pub(crate) fn of(path: &Path, settings: &Settings) -> Result<Self, Error> {
+    /// Loads the consents for the `.env` file at this path.
+    pub fn of(path: &Path, settings: &Settings) -> Result<Self, Error> {
         // Links stay as they are: one could lead to the file of another project.
         let mut whole = PathBuf::new();
         for part in std::path::absolute(path)
@@ -69,7 +73,7 @@ impl Agreed {
     }
 
     /// Notes that this file holds values. If somebody turns it into a file of paths, `run` then asks about those.
-    pub(crate) fn note_values(&mut self) -> Result<(), Error> {
+    pub fn note_values(&mut self) -> Result<(), Error> {
         match self.consents.is_empty() {
             true => self.consents.add(vec!["values".to_owned()]),
             false => Ok(()),
@@ -77,7 +81,7 @@ impl Agreed {
     }
 
     /// Succeeds if the user has agreed to all of these for the selected cluster before, or does now.
-    pub(crate) fn ask(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
+    pub fn ask(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
         let new: Vec<String> = lines.into_iter().filter(|line| !self.consents.covers(line)).collect();
         let Some(first) = new.first() else { return Ok(()) };
         let shown = printable(&self.of.to_string_lossy());

@@ -1,230 +1,80 @@
-//! Connects to the chosen cluster, with its address, an identity and the cached roster.
+//! Connects a command to its cluster, with a passphrase prompt, a progress line and warnings.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
-use symbolon_client::{Client, Endpoint, Identity, Options, Unsealer, later_rosters};
-use symbolon_crypto::enc::sha256;
-use symbolon_crypto::provider::AwsLc;
-use symbolon_proxy::clients::MARK;
+use symbolon_client::{Client, Identity, Unsealer};
+use symbolon_settings::session;
+use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use symbolon_wire::roster::Roster;
-use symbolon_wire::rosters::Rosters;
-use symbolon_wire::{Code, limits::RESPONSE_BYTES_MAX};
 
-use crate::failure::{Error, local};
+use crate::failure::Error;
 use crate::output::say;
 use crate::progress::while_waiting;
-use crate::settings::{Readers, Settings, replace_file};
+use crate::settings::{Settings, Variables};
 
-/// If it is set, the platform's token is shown beside the identity.
-const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
+pub use symbolon_settings::session::{endpoint, roster_file, went_back};
 
-/// Fails within a run, which hides the user's login, configuration and logs.
-pub(crate) fn outside_of_runs() -> Result<(), Error> {
-    if std::env::var_os(MARK).is_none() {
-        return Ok(());
-    }
-    let hidden = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
-    Err(hidden
-        .next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
+/// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
+pub fn outside_of_runs() -> Result<(), Error> {
+    session::outside_of_runs(&Variables::of_this_process())
 }
 
-/// The address of the chosen cluster.
-pub(crate) fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
-    let text = settings.endpoint.as_deref().ok_or_else(|| {
-        if let Err(hidden) = outside_of_runs() {
-            return hidden;
-        }
-        local("no cluster is chosen")
-            .because("neither --endpoint nor SYMBOLON_ENDPOINT nor a configuration file names one")
-            .next(match std::env::var_os("CI") {
-                Some(_) => "set SYMBOLON_ENDPOINT in the job's environment, to the address that symbolon doctor shows operators",
-                None => "symbolon dev   (a cluster on this machine), or --endpoint symbolon://host:port?genesis=…",
-            })
-    })?;
-    Ok(Endpoint::parse(text.trim())?)
-}
-
-/// The chosen identity.
-pub(crate) fn identity(settings: &Settings) -> Result<Arc<Identity>, Error> {
-    if settings.identity.is_none()
-        && let Some(tokens) = symbolon_client::tokens::of_this_job()
-    {
-        return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
-    }
-    let path = settings.identity.as_deref().ok_or_else(|| {
-        let told = local("no identity is chosen").because("neither --identity nor the context names a file");
-        match symbolon_client::tokens::missing() {
-            Some(next) => told.because("the platform gave this job no token").next(next),
-            None => told.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
-        }
-    })?;
-    let mut tokens = None;
-    if std::env::var_os(SHOW_TOKEN).is_some_and(|value| !value.is_empty() && value != "0") {
-        let none = || {
-            local(format!("{SHOW_TOKEN} is set, and the platform has given no token")).next("see docs/logins/README.md")
-        };
-        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(none)?);
-    }
-    crate::passphrase::open(path, |identity| {
-        tokens.into_iter().fold(identity, Identity::with_tokens)
+/// Returns the selected identity. Asks for its passphrase if it has one.
+pub fn identity(settings: &Settings) -> Result<Arc<Identity>, Error> {
+    session::identity(settings, |path, tokens| {
+        crate::passphrase::open(path, |identity| {
+            tokens.into_iter().fold(identity, Identity::with_tokens)
+        })
     })
 }
 
 /// Connects, and caches the roster. `--timeout` limits all requests together, from now on.
-pub(crate) async fn connect(settings: &Settings) -> Result<Client, Error> {
+pub async fn connect(settings: &Settings) -> Result<Client, Error> {
     connect_within(settings, Some(settings.timeout)).await
 }
 
 /// As [`connect`], for operations that may take long, such as reading a log: `--timeout` limits each answer.
-pub(crate) async fn connect_for_long(settings: &Settings) -> Result<Client, Error> {
+pub async fn connect_for_long(settings: &Settings) -> Result<Client, Error> {
     connect_within(settings, None).await
 }
 
 async fn connect_within(settings: &Settings, within: Option<Duration>) -> Result<Client, Error> {
-    let (endpoint, identity) = (endpoint(settings)?, identity(settings)?);
-    // After the passphrase was typed.
-    let until = within.and_then(|within| Instant::now().checked_add(within));
-    let cache = roster_file(settings, &endpoint);
-    let cached = cached_roster(&cache);
-    let known = cached.clone();
-    let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
-    let client = match while_waiting("connecting", connecting).await {
-        Ok(client) => client,
-        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster(error, settings, &endpoint).await),
-        Err(error) => return Err(not_running(error, settings)),
-    };
-    let rosters = client.rosters();
-    if known.as_ref() != Some(&rosters)
-        && let Err(error) = replace_file(&cache, &rosters, Readers::Owner)
-    {
-        // The cache only saves a round trip next time.
-        say(&format!(
-            "warning: the cluster's roster is fetched each time, as it cannot be kept: {}",
-            error.message
-        ));
+    let connecting = session::connect(settings, endpoint(settings)?, identity(settings)?, within);
+    let connection = while_waiting("connecting", connecting).await?;
+    if let Some(warning) = connection.warning {
+        say(&format!("warning: {warning}"));
     }
-    Ok(client)
-}
-
-/// Returns the cached rosters and those that the cluster shows, if the latter lack the newest cached one.
-pub(crate) async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
-    let cached = cached_roster(&roster_file(settings, endpoint));
-    let known = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
-    let Some(known) = known.filter(|known| !known.steps().is_empty()) else {
-        return Ok(None);
-    };
-    let listed = known.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
-    let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(listed).collect();
-    let everywhere = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
-    let (newest, options) = (known.newest(), options(settings, None));
-    // A replaced node that still runs shows an earlier roster too, so any node that is up to date goes first.
-    let shown = match later_rosters(&everywhere, newest.version.checked_sub(1), &options).await {
-        Ok(shown) => shown,
-        Err(_) => later_rosters(&everywhere, None, &options).await?,
-    };
-    Ok(shown.of_hash(&newest.hash).is_none().then_some((known, shown)))
-}
-
-/// Replaces the error about nodes that do not prove themselves, if the cause is an earlier roster.
-async fn explain_roster(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
-    let Ok(Some((known, shown))) = while_waiting("comparing rosters", went_back(settings, endpoint)).await else {
-        return error;
-    };
-    Error::new(
-        error.code,
-        "the cluster shows an earlier roster than this machine has seen",
-    )
-    .because(format!(
-        "it shows roster {} without the change that made roster {}, which is kept in {}",
-        shown.newest().version,
-        known.newest().version,
-        roster_file(settings, endpoint).display()
-    ))
-    .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
-}
-
-fn options(settings: &Settings, until: Option<Instant>) -> Options {
-    Options {
-        // Spend at most half of the time on unreachable nodes; the rest is for the others.
-        connect_timeout: (settings.timeout / 2).min(Options::default().connect_timeout),
-        request_timeout: settings.timeout,
-        write_within: settings.timeout,
-        until,
-        ..Options::default()
-    }
+    Ok(connection.client)
 }
 
 /// Connects to nodes that may be sealed.
-pub(crate) async fn unsealer(settings: &Settings) -> Result<Unsealer, Error> {
-    let (endpoint, identity) = (endpoint(settings)?, identity(settings)?);
-    let cached = cached_roster(&roster_file(settings, &endpoint));
-    let connecting = Unsealer::connect(&endpoint, cached, identity, options(settings, None));
+pub async fn unsealer(settings: &Settings) -> Result<Unsealer, Error> {
+    let connecting = session::unsealer(settings, endpoint(settings)?, identity(settings)?);
     while_waiting("connecting", connecting).await
 }
 
-/// A cluster of `symbolon dev` that does not answer has usually been stopped: says how to start it. If its nodes run, they
-/// are busy.
-fn not_running(error: Error, settings: &Settings) -> Error {
-    match &settings.dev_folder {
-        Some(folder) if error.code == Code::Unreachable && some_run(folder) => error
-            .because("its nodes run, and do not answer in time: this machine may be busy")
-            .next("try again, with a longer --timeout"),
-        Some(folder) if error.code == Code::Unreachable => error.next(format!(
-            "symbolon dev --dir {}   (starts it again, with its data)",
-            folder.display()
-        )),
-        _ => error,
-    }
-}
-
-/// Whether a node of the cluster in this folder runs.
-fn some_run(folder: &std::path::Path) -> bool {
-    let runs = |id: std::fs::DirEntry| {
-        let id = std::fs::read_to_string(id.path()).unwrap_or_default();
-        let process = std::path::Path::new("/proc").join(id.trim()).join("comm");
-        std::fs::read_to_string(process).is_ok_and(|name| name.trim() == "symbolon-node")
-    };
-    let ids = std::fs::read_dir(folder.join("run"));
-    ids.is_ok_and(|ids| ids.flatten().any(runs))
-}
-
-/// The roster of the chosen cluster: from the cache, so that this works offline, else from the nodes.
-pub(crate) async fn roster(settings: &Settings) -> Result<Roster, Error> {
-    let endpoint = endpoint(settings)?;
-    let kept = cached_roster(&roster_file(settings, &endpoint));
-    match kept.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok()) {
-        Some(rosters) => Ok(rosters.newest().clone()),
+/// Returns the roster of the selected cluster: from the cache, so that this works offline, or else from the nodes.
+pub async fn roster(settings: &Settings) -> Result<Roster, Error> {
+    match session::newest_cached_roster(settings, &endpoint(settings)?) {
+        Some(roster) => Ok(roster),
         None => Ok(connect(settings).await?.roster().clone()),
     }
 }
 
-/// The file that caches this cluster's roster, beside the user's configuration. Its name depends on the whole address:
-/// a user who names other hosts wants them to be tried, so the roster is fetched from them.
-pub(crate) fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
-    let folder = settings
-        .user_file
-        .parent()
-        .map(std::path::Path::to_path_buf)
-        .unwrap_or_default();
-    folder.join("rosters").join(format!(
-        "{}.roster",
-        hex::encode(sha256(endpoint.to_string().as_bytes()))
-    ))
-}
-
-/// The cached rosters, if they can be read. It saves a connection, and is verified again.
-fn cached_roster(path: &std::path::Path) -> Option<Bytes> {
-    let bytes = std::fs::read(path).ok()?;
-    (bytes.len() <= RESPONSE_BYTES_MAX).then(|| bytes.into())
+/// Returns the command that lists the folder of a secret, as advice when the secret is not found.
+pub fn list_beside(path: &Path) -> String {
+    let (folder, _) = path.split();
+    let verb = format!("symbolon list {folder}");
+    format!(
+        "{}   (what is beside it; a folder is listed by its own name)",
+        verb.trim_end()
+    )
 }
 
 /// Parses the path of a secret or folder.
-pub(crate) fn secret_path(text: &str) -> Result<Path, Error> {
+pub fn secret_path(text: &str) -> Result<Path, Error> {
     Path::parse(text).map_err(|bad| {
         let shown = crate::output::printable(text);
         let trimmed = text.trim_end_matches('/');
@@ -239,6 +89,14 @@ pub(crate) fn secret_path(text: &str) -> Result<Path, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_look_for_the_variable_that_the_proxy_sets() {
+        assert_eq!(
+            symbolon_settings::environment::INSIDE_RUN,
+            symbolon_proxy::clients::MARK
+        );
+    }
 
     #[test]
     fn a_trailing_slash_is_named_as_such_with_the_right_spelling() {

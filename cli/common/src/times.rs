@@ -7,30 +7,10 @@ use serde_json::Value;
 use crate::failure::{Error, local};
 use crate::limits::LOG_TIME_STEP;
 
-/// `90d`, `15m`, `1h 30m`, `1 day`.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    if let Some(count) = text
-        .trim()
-        .strip_suffix('M')
-        .filter(|count| count.parse::<u64>().is_ok())
-    {
-        return Err(format!(
-            "M may mean minutes or months; write {count}m for minutes, or days, as 90d"
-        ));
-    }
-    let duration = humantime::parse_duration(text).map_err(|error| match error {
-        // The library's message quotes the input, which may be a value in the wrong place.
-        humantime::DurationError::UnknownUnit { .. } => "its unit is not known; write it as 15m, 12h or 90d".to_owned(),
-        error => format!("{error}; write it as 15m, 12h or 90d"),
-    })?;
-    if duration.is_zero() {
-        return Err("nothing lives for no time at all; write it as 15m, 12h or 90d".to_owned());
-    }
-    Ok(duration)
-}
+pub use symbolon_settings::duration::parse_duration;
 
 /// How long something lives: a duration, or the time until a moment, `2027-01-15` or `2027-01-15T10:00+02:00`.
-pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
+pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     if text.starts_with('-') {
         return Err("it must lie in the future; write it as 15m, 90d or 2027-01-15".to_owned());
@@ -45,14 +25,16 @@ pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
 
 /// When something expires: some time after it is made, or at a moment.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Expiry {
+pub enum Expiry {
+    /// This long after it is created.
     After(Duration),
+    /// At this time.
     At(SystemTime),
 }
 
 impl Expiry {
     /// In ms since 1970, if it is made now.
-    pub(crate) fn ms(self) -> Result<u64, Error> {
+    pub fn ms(self) -> Result<u64, Error> {
         match self {
             Self::After(lifetime) => Ok(now_ms()?.saturating_add(ms(lifetime))),
             Self::At(moment) => Ok(ms(moment.duration_since(UNIX_EPOCH).unwrap_or_default())),
@@ -77,7 +59,7 @@ impl std::fmt::Display for Expiry {
 }
 
 /// As [`parse_lifetime`]; keeps a moment as it was given.
-pub(crate) fn parse_expiry(text: &str) -> Result<Expiry, String> {
+pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
     let lifetime = parse_lifetime(text)?;
     let text = text.trim();
     let moment = is_date(text).then(|| moment(text)).flatten();
@@ -85,7 +67,7 @@ pub(crate) fn parse_expiry(text: &str) -> Result<Expiry, String> {
 }
 
 /// A moment that has passed, in ms since 1970: `7d` ago, `2027-01-15` or `2027-01-15T10:00+02:00`.
-pub(crate) fn parse_past(text: &str) -> Result<u64, String> {
+pub fn parse_past(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let then = match is_date(text) {
         true => moment(text).ok_or_else(no_moment)?,
@@ -138,24 +120,24 @@ fn moment(text: &str) -> Option<SystemTime> {
 }
 
 /// Milliseconds since 1970, now.
-pub(crate) fn now_ms() -> Result<u64, Error> {
+pub fn now_ms() -> Result<u64, Error> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.ok().and_then(|since| u64::try_from(since.as_millis()).ok());
     ms.ok_or_else(|| local("the clock of this machine is before 1970").next("set the clock"))
 }
 
 /// A value's time to live as nodes count it, from the last step of log time before the write. 0: no limit.
-pub(crate) fn ttl_ms(lifetime: Option<Duration>) -> u64 {
+pub fn ttl_ms(lifetime: Option<Duration>) -> u64 {
     lifetime.map_or(0, |lifetime| ms(lifetime.saturating_add(LOG_TIME_STEP)))
 }
 
 /// Milliseconds of a duration; the maximum if they do not fit.
-pub(crate) fn ms(duration: Duration) -> u64 {
+pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// RFC 3339 in UTC; 0 is `never`.
-pub(crate) fn show_ms(ms: u64) -> String {
+pub fn show_ms(ms: u64) -> String {
     if ms == 0 {
         return "never".to_owned();
     }
@@ -166,7 +148,7 @@ pub(crate) fn show_ms(ms: u64) -> String {
 }
 
 /// A time for programs: RFC 3339 in UTC; null if it is 0, for never.
-pub(crate) fn time(ms: u64) -> Value {
+pub fn time(ms: u64) -> Value {
     match ms {
         0 => Value::Null,
         ms => show_ms(ms).into(),
@@ -174,7 +156,7 @@ pub(crate) fn time(ms: u64) -> Value {
 }
 
 /// A short time for people, in UTC: the time of day if it is today, else date and minute.
-pub(crate) fn brief(ms: u64, now_ms: u64) -> String {
+pub fn brief(ms: u64, now_ms: u64) -> String {
     let (text, now) = (show_ms(ms), show_ms(now_ms));
     let today = text.get(..10) == now.get(..10);
     let shown = if today {

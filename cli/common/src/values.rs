@@ -19,14 +19,16 @@ const INTERRUPTED: i32 = 130;
 
 /// Where a value comes from: `@file`, `-`, or (left out) a prompt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
+    /// The content of a file.
     File(PathBuf),
+    /// Standard input.
     Stdin,
 }
 
 impl Source {
     /// Parses the words after the path. Errors never quote them, because they may be the value itself.
-    pub(crate) fn parse(words: &[String]) -> Result<Option<Self>, Error> {
+    pub fn parse(words: &[String]) -> Result<Option<Self>, Error> {
         match words {
             [] => Ok(None),
             [word] if word == "-" => Ok(Some(Self::Stdin)),
@@ -52,7 +54,7 @@ fn on_the_command_line() -> Error {
 }
 
 /// Reads a value, byte for byte.
-pub(crate) fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
+pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
     match source {
         Some(Source::File(path)) => {
             // Do not quote the path: if the user took '@' for a part of the value, this is the value.
@@ -81,7 +83,7 @@ fn no_value(error: Error) -> Error {
 const READ_AT_FIRST: usize = 64 * 1024;
 
 /// Reads all of `reader`; fails if it has more than `bytes_max` bytes.
-pub(crate) fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Result<SecretBytes, Error> {
+pub fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Result<SecretBytes, Error> {
     let mut bytes = Zeroizing::new(vec![0; READ_AT_FIRST.min(bytes_max + 1)]);
     let mut filled = 0;
     loop {
@@ -112,7 +114,7 @@ fn restore_echo_on_interrupt() {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let interrupted = runtime.is_ok_and(|runtime| runtime.block_on(tokio::signal::ctrl_c()).is_ok());
-        if interrupted && !crate::child::signals::are_watched() {
+        if interrupted && !crate::interrupt::signals_are_forwarded() {
             // The program ends now, so an error has no consequence.
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &before);
             eprintln!();
@@ -122,15 +124,17 @@ fn restore_echo_on_interrupt() {
 }
 
 /// Asks for input on the terminal without showing it.
-pub(crate) struct Hidden;
+pub struct Hidden;
 
 impl Hidden {
-    pub(crate) fn begin() -> Self {
+    /// Prepares hidden input, so that Ctrl-C turns the terminal's echo back on.
+    pub fn begin() -> Self {
         restore_echo_on_interrupt();
         Self
     }
 
-    pub(crate) fn ask(&self, text: &str) -> Result<Zeroizing<String>, Error> {
+    /// Shows a prompt, and reads one line without echo.
+    pub fn ask(&self, text: &str) -> Result<Zeroizing<String>, Error> {
         let asking = || -> io::Result<_> {
             // The library asks before it turns the echo off, so a password manager's answer would show.
             let terminal = File::open("/dev/tty")?;

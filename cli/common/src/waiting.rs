@@ -20,16 +20,17 @@ const AGAIN: Duration = Duration::from_secs(60);
 const AWAY: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
+/// The `--wait` option of commands that may need an approval.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     /// If an approval is missing, wait for it this long, such as 10m
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
-    pub(crate) wait: Option<Duration>,
+    pub wait: Option<Duration>,
 }
 
 impl Waiting {
     /// The wait does not count against `--timeout`.
-    pub(crate) async fn connect(self, settings: &Settings) -> Result<Client, Error> {
+    pub async fn connect(self, settings: &Settings) -> Result<Client, Error> {
         match self.wait {
             Some(_) => connect_for_long(settings).await,
             None => connect(settings).await,
@@ -37,7 +38,7 @@ impl Waiting {
     }
 
     /// Tries again whenever the caller's rights change, while an approval is missing.
-    pub(crate) async fn until_approved<T>(
+    pub async fn until_approved<T>(
         self,
         client: &Client,
         attempt: impl AsyncFn() -> Result<T, Error>,
@@ -75,7 +76,7 @@ impl Waiting {
     }
 
     /// Asks for all these secrets at once, so that one approval can cover them. Other failures are left to the command.
-    pub(crate) async fn for_reads(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
+    pub async fn for_reads(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
         let attempt = async || {
             let failures = client
                 .get_many(paths, purpose)
@@ -94,7 +95,7 @@ impl Waiting {
     }
 
     /// Asks before a change, which itself carries no purpose.
-    pub(crate) async fn for_change(
+    pub async fn for_change(
         self,
         client: &Client,
         (change, path): (Intent, &Path),

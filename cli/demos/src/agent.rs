@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rand::distr::{Alphanumeric, SampleString};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::limits::DEMO_STEP_WITHIN;
+use symbolon_cli_common::settings::write_context;
 use symbolon_devcluster::dump::core_dump;
 use symbolon_devcluster::leak::{Needle, Needles, scan, scan_process};
 use symbolon_devcluster::limits::READY_WITHIN;
@@ -16,10 +19,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
 use super::stage::{Stage, ensure};
-use crate::failure::{Error, file, local};
-use crate::limits::DEMO_STEP_WITHIN;
-use crate::settings::write_context;
-use crate::verbs::dev::{from_cluster, from_create};
 
 const AGENT: &str = include_str!("agent.py");
 /// The folder of an application, as it is after the import of a `.env` file.
@@ -79,8 +78,12 @@ pub(super) async fn play() -> Result<u8, Error> {
         }
     }
     let held = world.stage.finish(TITLES.len())?;
-    world.cluster.stop_all().await.map_err(from_cluster)?;
-    Ok(if held { crate::DONE } else { Exit::Failure as u8 })
+    world.cluster.stop_all().await?;
+    Ok(if held {
+        symbolon_cli_common::failure::DONE
+    } else {
+        Exit::Failure as u8
+    })
 }
 
 /// Step 1.
@@ -98,8 +101,8 @@ async fn raise(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> R
         token,
         ..Spec::default()
     };
-    let mut cluster = Cluster::create(root.join("cluster"), spec).await.map_err(from_create)?;
-    cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+    let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
+    cluster.start_all(READY_WITHIN).await?;
 
     let key = format!("sk-proj-{}", Alphanumeric.sample_string(&mut rand::rng(), 48));
     let host = "api.openai.com".parse().map_err(|_| local("the API has no name"))?;

@@ -3,6 +3,9 @@
 use std::path::Path;
 use std::time::Instant;
 
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::limits::{CEREMONY_PAUSE, DEMO_STEP_WITHIN};
+use symbolon_cli_common::settings::write_context;
 #[cfg(feature = "evidence")]
 use symbolon_client::{Endpoint, Options, Unsealer};
 use symbolon_devcluster::limits::READY_WITHIN;
@@ -11,10 +14,6 @@ use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
 use super::stage::{Stage, ensure, expect_code};
-use crate::failure::{Error, file, local};
-use crate::limits::{CEREMONY_PAUSE, DEMO_STEP_WITHIN};
-use crate::settings::write_context;
-use crate::verbs::dev::{from_cluster, from_create};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 const REGIONS: &[&str] = &["eu-west", "us-east", "ap-northeast"];
@@ -56,7 +55,7 @@ struct World {
 }
 
 /// Plays the story; exit code 0 only if every step held.
-pub(crate) async fn play() -> Result<u8, Error> {
+pub async fn play() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let stage = Stage::new(root.path(), &root.path().join("config.toml"));
     let since = stage.begin(FIRST)?;
@@ -81,8 +80,12 @@ pub(crate) async fn play() -> Result<u8, Error> {
         }
     }
     let held = world.stage.finish(STEPS.len() + 1)?;
-    world.cluster.stop_all().await.map_err(from_cluster)?;
-    Ok(if held { crate::DONE } else { Exit::Failure as u8 })
+    world.cluster.stop_all().await?;
+    Ok(if held {
+        symbolon_cli_common::failure::DONE
+    } else {
+        Exit::Failure as u8
+    })
 }
 
 async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
@@ -98,8 +101,8 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
         regions: REGIONS,
         ..Spec::default()
     };
-    let mut cluster = Cluster::create(root.join("cluster"), spec).await.map_err(from_create)?;
-    cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+    let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
+    cluster.start_all(READY_WITHIN).await?;
     for (number, operator) in (1..).zip(cluster.operators()) {
         let (from, to) = (
             cluster.paths().identity(operator),
@@ -169,11 +172,11 @@ impl World {
     /// Kills all nodes at once and restarts them; then they wait for operators.
     async fn power_cut(&mut self) -> Result<(), Error> {
         for node in self.cluster.nodes() {
-            self.cluster.kill(node).map_err(from_cluster)?;
+            self.cluster.kill(node)?;
         }
         self.stage.tell("All nodes are killed at once, and start again.")?;
         for node in self.cluster.nodes() {
-            self.cluster.start(node).map_err(from_cluster)?;
+            self.cluster.start(node)?;
         }
         let since = Instant::now();
         for node in self.cluster.nodes() {
@@ -190,7 +193,7 @@ impl World {
     }
 
     async fn serves(&mut self) -> Result<(), Error> {
-        self.cluster.wait_ready(READY_WITHIN).await.map_err(from_cluster)
+        self.cluster.wait_ready(READY_WITHIN).await.map_err(Error::from)
     }
 
     /// Checks that reads are refused while the nodes are sealed.
@@ -233,7 +236,7 @@ async fn one_alone(world: &mut World) -> Result<String, Error> {
 
 #[cfg(feature = "evidence")]
 async fn caught(world: &World) -> Result<String, Error> {
-    let identity = world.cluster.identity("op-2").map_err(from_cluster)?;
+    let identity = world.cluster.identity("op-2")?;
     let endpoint = Endpoint::parse(world.cluster.endpoint())?;
     let unsealer = Unsealer::connect(&endpoint, None, identity, Options::default()).await?;
     world

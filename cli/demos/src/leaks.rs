@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use rand::distr::{Alphanumeric, SampleString};
+use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_client::Client;
 use symbolon_devcluster::dump::core_dump;
 use symbolon_devcluster::leak::{Hit, Location, Needle, Needles, Report, scan, scan_reader};
@@ -15,8 +16,6 @@ use zeroize::Zeroizing;
 
 use super::stage::ensure;
 use super::story::{World, client, secret};
-use crate::failure::{Error, file, local};
-use crate::verbs::dev::from_cluster;
 
 /// Bytes of s_i in a fragment s_i ‖ γ_i.
 const SCALAR_BYTES: usize = 32;
@@ -61,14 +60,14 @@ pub(crate) async fn dump(world: &mut World) -> Result<String, Error> {
     let mut bytes = 0;
     for node in world.cluster.nodes() {
         learn_from(world, &agent, node).await?;
-        let pid = world.cluster.pid(node).map_err(from_cluster)?;
+        let pid = world.cluster.pid(node)?;
         world
             .stage
             .show_command(&format!("gcore -a -o cores/node-{node} {pid}"))?;
-        let core = world.cluster.core_dump(node).await.map_err(from_cluster)?;
+        let core = world.cluster.core_dump(node).await?;
         bytes += fs::metadata(&core).map_err(|error| file(&core, &error))?.len();
         world.known.cores.insert(node, core);
-        let metrics = world.cluster.http(node, "/metrics").await.map_err(from_cluster)?;
+        let metrics = world.cluster.http(node, "/metrics").await?;
         ensure(
             metrics.status == 200,
             format!("node {node} gives no metrics ({})", metrics.status),
@@ -91,9 +90,9 @@ async fn learn_from(world: &mut World, agent: &Client, node: u16) -> Result<(), 
         let Some(other) = answered.first().copied() else {
             continue;
         };
-        world.cluster.pause(other).map_err(from_cluster)?;
+        world.cluster.pause(other)?;
         let read = world.known.learn(agent).await;
-        world.cluster.resume(other).map_err(from_cluster)?;
+        world.cluster.resume(other)?;
         if read?.contains(&node) {
             return Ok(());
         }
@@ -117,10 +116,7 @@ pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
             &mut report,
         );
     }
-    world
-        .cluster
-        .scan_processes(&needles, &mut report)
-        .map_err(from_cluster)?;
+    world.cluster.scan_processes(&needles, &mut report)?;
     for core in world.known.cores.values() {
         report.merge(scan(std::slice::from_ref(core), &[], &needles));
     }
@@ -148,7 +144,7 @@ fn needles(world: &World, canary: &str) -> Result<Needles, Error> {
         needles.push(Needle::new(scalar_name(*node), scalar));
         needles.push(Needle::new(mask_name(*node), mask));
     }
-    needles.extend(world.cluster.pin_needles().map_err(from_cluster)?);
+    needles.extend(world.cluster.pin_needles()?);
     Needles::compile(&needles).map_err(|error| local(error.to_string()))
 }
 

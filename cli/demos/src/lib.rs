@@ -3,9 +3,10 @@
 //!
 //! To search for them, the demo must know the data key and the fragments of its own secret. Only a client with the
 //! feature `evidence` reveals them, and no release has it. The other demos need neither.
+#![forbid(unsafe_code)]
 
 mod agent;
-pub(super) mod ceremony;
+pub mod ceremony;
 #[cfg(feature = "evidence")]
 mod leaks;
 mod members;
@@ -19,14 +20,14 @@ mod story;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, file, usage};
 
-use crate::failure::{Error, file, usage};
-
+/// The options of `symbolon demo`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  symbolon demo --agent\n  symbolon demo --ceremony\n  symbolon demo --regions\n  symbolon demo --members\n  symbolon demo\n  symbolon demo --keep ./evidence     # leaves disks, logs and core dumps there"
 )]
-pub(crate) struct Demo {
+pub struct Demo {
     /// Work in this new folder and leave everything there
     #[arg(long, value_name = "FOLDER")]
     keep: Option<PathBuf>,
@@ -59,7 +60,8 @@ fn unused(folder: &Path) -> Result<(), Error> {
     }
 }
 
-pub(crate) async fn demo(demo: &Demo) -> Result<u8, Error> {
+/// Runs the selected demo, and returns the exit code.
+pub async fn demo(demo: &Demo) -> Result<u8, Error> {
     if demo.agent {
         agent::play().await
     } else if demo.ceremony {
@@ -89,7 +91,7 @@ async fn cluster(demo: &Demo) -> Result<u8, Error> {
         .as_ref()
         .map(|folder| format!(" --keep {}", folder.display()))
         .unwrap_or_default();
-    Err(crate::failure::local("this build cannot show the evidence")
+    Err(symbolon_cli_common::failure::local("this build cannot show the evidence")
         .because("the demo searches for data keys and fragments, which only a client built with the feature 'evidence' tells")
         .next(format!("make demo, or cargo run -p symbolon-cli --features evidence -- demo{kept}")))
 }

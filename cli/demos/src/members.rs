@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::output::grouped;
+use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
@@ -14,10 +17,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::stage::{Stage, ensure};
-use crate::failure::{Error, file, local};
-use crate::output::grouped;
-use crate::settings::write_context;
-use crate::verbs::dev::{from_cluster, from_create};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// Secrets that are there before anything happens.
@@ -74,7 +73,7 @@ pub(super) async fn play() -> Result<u8, Error> {
     }
     let planned = ACCIDENTS.iter().map(|accident| accident.titles.len()).sum();
     Ok(if stage.finish(planned)? {
-        crate::DONE
+        symbolon_cli_common::failure::DONE
     } else {
         Exit::Failure as u8
     })
@@ -99,7 +98,7 @@ impl Accident {
         let since = stage.begin(third)?;
         let opened = self.open(stage, &mut cluster).await;
         let held = stage.ended(third, since, opened)?;
-        cluster.stop_all().await.map_err(from_cluster)?;
+        cluster.stop_all().await?;
         Ok(held)
     }
 
@@ -114,8 +113,8 @@ impl Accident {
             ..Spec::default()
         };
         let folder = root.join(format!("cluster-{}", self.nodes));
-        let mut cluster = Cluster::create(folder, spec).await.map_err(from_create)?;
-        cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+        let mut cluster = Cluster::create(folder, spec).await?;
+        cluster.start_all(READY_WITHIN).await?;
         let identity = cluster.paths().identity("op-1");
         let context = format!("demo-{}", self.nodes);
         write_context(&root.join("config.toml"), &context, cluster.endpoint(), &identity)?;
@@ -124,7 +123,7 @@ impl Accident {
         stage
             .quiet_must(&["--context", &context, "policy", "apply", "operators.cedar"])
             .await?;
-        let client = cluster.operator().await.map_err(from_cluster)?;
+        let client = cluster.operator().await?;
         each_secret(&client, async |client, path, value| {
             client
                 .put(&path, value.as_bytes(), PutOptions::default())
@@ -141,19 +140,19 @@ impl Accident {
         let stop = Arc::new(AtomicBool::new(false));
         let mut programs = JoinSet::new();
         for program in 0..PROGRAMS {
-            let client = cluster.operator().await.map_err(from_cluster)?;
+            let client = cluster.operator().await?;
             programs.spawn(work(client, program, Arc::clone(&stop)));
         }
         sleep(CALM).await;
         let mut arguments = vec!["--context".to_owned(), context, "node".into(), "replace".into()];
         for node in self.lost {
-            cluster.burn(*node).map_err(from_cluster)?;
+            cluster.burn(*node)?;
             stage.tell(&format!("node {node} was killed; its disk and its token are deleted"))?;
             arguments.push(node.to_string());
         }
         for (node, lost) in self.new.iter().zip(self.lost) {
             let region = format!("local-{lost}");
-            let entry = cluster.newcomer(*node, &region).await.map_err(from_cluster)?;
+            let entry = cluster.newcomer(*node, &region).await?;
             arguments.push(entry.display().to_string());
         }
         arguments.push("--yes".to_owned());
@@ -187,9 +186,9 @@ impl Accident {
         let mut sets = 0;
         for away in subsets(&nodes, away) {
             for node in &away {
-                cluster.stop(*node).await.map_err(from_cluster)?;
+                cluster.stop(*node).await?;
             }
-            let client = cluster.operator().await.map_err(from_cluster)?;
+            let client = cluster.operator().await?;
             each_secret(&client, async |client, path, value| {
                 let read = client.get(&path, None, "").await?;
                 ensure(
@@ -202,7 +201,7 @@ impl Accident {
                 client.get(&format!("load/{program}/value"), None, "").await?;
             }
             sets += 1;
-            cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+            cluster.start_all(READY_WITHIN).await?;
         }
         stage.tell(&format!("{sets} times, {away} of {} nodes were stopped", self.nodes))?;
         Ok(format!(

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::output::{Output, Record};
+use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_devcluster::{Cluster, Relays, Spec, TokenKind};
@@ -12,10 +15,6 @@ use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
 use super::stage::Stage;
-use crate::failure::{Error, file, local};
-use crate::output::{Output, Record};
-use crate::settings::write_context;
-use crate::verbs::dev::{from_cluster, from_create};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// Regions of the nodes, in turn: the first two have two nodes each.
@@ -78,8 +77,12 @@ pub(super) async fn play() -> Result<u8, Error> {
         }
     }
     let held = world.stage.finish(TITLES.len())?;
-    world.cluster.stop_all().await.map_err(from_cluster)?;
-    Ok(if held { crate::DONE } else { Exit::Failure as u8 })
+    world.cluster.stop_all().await?;
+    Ok(if held {
+        symbolon_cli_common::failure::DONE
+    } else {
+        Exit::Failure as u8
+    })
 }
 
 async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
@@ -95,9 +98,9 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
         round_trip_ms: 210,
         ..Spec::default()
     };
-    let mut cluster = Cluster::create(root.join("cluster"), spec).await.map_err(from_create)?;
-    let relays = cluster.relay(&REGIONS, CLIENT, one_way).map_err(from_cluster)?;
-    cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+    let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
+    let relays = cluster.relay(&REGIONS, CLIENT, one_way)?;
+    cluster.start_all(READY_WITHIN).await?;
     let identity = cluster.paths().identity("op-1");
     write_context(&root.join("config.toml"), "demo", cluster.endpoint(), &identity)?;
     let policy = root.join("operators.cedar");
@@ -105,7 +108,7 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
     stage.quiet_must(&["policy", "apply", "operators.cedar"]).await?;
     stage.must(&["put", SECRET, "-"], Some(b"hunter2")).await?;
     stage.must(&["status"], None).await?;
-    let client = cluster.operator().await.map_err(from_cluster)?;
+    let client = cluster.operator().await?;
     Ok(World {
         stage,
         cluster,
@@ -158,10 +161,10 @@ async fn middle(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Result<Dura
 
 async fn measure(world: &mut World) -> Result<String, Error> {
     let World { client, cluster, .. } = world;
-    let leader = cluster.leader(client).await.map_err(from_cluster)?;
+    let leader = cluster.leader(client).await?;
     let mut nodes = Vec::new();
     for node in cluster.nodes() {
-        if cluster.runs(node).map_err(from_cluster)? {
+        if cluster.runs(node)? {
             nodes.push(node);
         }
     }
@@ -262,7 +265,7 @@ async fn lose(world: &mut World) -> Result<String, Error> {
     let mut lost = world.cluster.nodes();
     lost.retain(|node| region(*node) == LOST);
     for node in &lost {
-        world.cluster.kill(*node).map_err(from_cluster)?;
+        world.cluster.kill(*node)?;
     }
     world.stage.tell(&format!(
         "{LOST} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers worked"

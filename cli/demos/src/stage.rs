@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use symbolon_cli_common::failure::{Error, colour, local};
+use symbolon_cli_common::output::{Output, Record, printable, write_all};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
-
-use crate::failure::{Error, colour, local};
-use crate::output::{Output, Record, printable, write_all};
 
 /// Lines of a command's output that are shown.
 const LINES_SHOWN: usize = 40;

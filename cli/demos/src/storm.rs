@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use symbolon_cli_common::failure::{Error, local};
 use symbolon_client::{Client, PutOptions};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_wire::Code;
@@ -11,8 +12,6 @@ use tokio::task::JoinSet;
 
 use super::stage::ensure;
 use super::story::{World, client, secret};
-use crate::failure::{Error, local};
-use crate::verbs::dev::from_cluster;
 
 /// How long the load lasts before the kill, and after it.
 const BEFORE: Duration = Duration::from_secs(1);
@@ -38,7 +37,7 @@ struct Reads {
 /// Plays the step.
 pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
     let (operator, agent) = (client(world, "operator").await?, client(world, "billing-bot").await?);
-    let leader = world.cluster.leader(&operator).await.map_err(from_cluster)?;
+    let leader = world.cluster.leader(&operator).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let down = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(Reads::default());
@@ -48,23 +47,23 @@ pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
         writers.spawn(write_on(operator.clone(), writer, stop.clone()));
     }
     tokio::time::sleep(BEFORE).await;
-    let pid = world.cluster.pid(leader).map_err(from_cluster)?;
+    let pid = world.cluster.pid(leader)?;
     world.stage.tell(&format!(
         "{WRITERS} writers and a reader are at work. Node {leader} leads."
     ))?;
     world
         .stage
         .show_command(&format!("kill -9 {pid}     # node {leader}"))?;
-    world.cluster.kill(leader).map_err(from_cluster)?;
+    world.cluster.kill(leader)?;
     down.store(true, Ordering::SeqCst);
     tokio::time::sleep(AFTER).await;
-    let new_leader = world.cluster.leader(&operator).await.map_err(from_cluster)?;
+    let new_leader = world.cluster.leader(&operator).await?;
     down.store(false, Ordering::SeqCst);
     world
         .stage
         .tell(&format!("Node {new_leader} leads now. Node {leader} is started again."))?;
-    world.cluster.start(leader).map_err(from_cluster)?;
-    world.cluster.wait_ready(READY_WITHIN).await.map_err(from_cluster)?;
+    world.cluster.start(leader)?;
+    world.cluster.wait_ready(READY_WITHIN).await?;
     stop.store(true, Ordering::SeqCst);
     reader.await.map_err(|error| local(error.to_string()))?;
     let mut acknowledged = Vec::new();

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, Endpoint, Identity, Options};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_devcluster::{Cluster, Spec};
@@ -15,9 +17,6 @@ use zeroize::Zeroizing;
 use super::leaks::{self, Known};
 use super::stage::{Stage, ensure, expect_code};
 use super::storm;
-use crate::failure::{Error, file, local};
-use crate::settings::write_context;
-use crate::verbs::dev::{from_cluster, from_create};
 
 /// Where the secret of the story lies.
 const SECRET: &str = "prod/stripe/key";
@@ -121,22 +120,26 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
         }
     }
     let held = world.stage.finish(TITLES.len())?;
-    world.cluster.stop_all().await.map_err(from_cluster)?;
+    world.cluster.stop_all().await?;
     if let Some(kept) = kept {
-        crate::output::say(&format!("everything is in {}", kept.display()));
+        symbolon_cli_common::output::say(&format!("everything is in {}", kept.display()));
     }
-    Ok(if held { crate::DONE } else { Exit::Failure as u8 })
+    Ok(if held {
+        symbolon_cli_common::failure::DONE
+    } else {
+        Exit::Failure as u8
+    })
 }
 
 /// Step 1.
 async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, String), Error> {
     stage.tell("Each node makes its keys in a PKCS#11 token of its own; operators and tokens sign the roster.")?;
-    let mut cluster = Cluster::create(folder, Spec::default()).await.map_err(from_create)?;
+    let mut cluster = Cluster::create(folder, Spec::default()).await?;
     let root = format!("{}/", folder.display());
     for step in cluster.ceremony() {
         stage.show_command(&step.shown.replace(&root, ""))?;
     }
-    cluster.start_all(READY_WITHIN).await.map_err(from_cluster)?;
+    cluster.start_all(READY_WITHIN).await?;
     for name in ["operator", "billing-bot", "contractor-bot"] {
         let identity = if name == "operator" {
             cluster.paths().identity("op-1")
@@ -146,7 +149,7 @@ async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, St
         write_context(&user.join("config.toml"), name, cluster.endpoint(), &identity)?;
     }
     stage.must(&["status"], None).await?;
-    let operator = cluster.operator().await.map_err(from_cluster)?;
+    let operator = cluster.operator().await?;
     let mut tokens = Vec::new();
     for (node, answer) in operator.status().await {
         let status = answer?;
@@ -164,7 +167,7 @@ async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, St
     let pids = cluster
         .nodes()
         .into_iter()
-        .map(|node| Ok(cluster.pid(node).map_err(from_cluster)?.to_string()));
+        .map(|node| Ok(cluster.pid(node)?.to_string()));
     let pids = pids.collect::<Result<Vec<_>, Error>>()?.join(", ");
     Ok((
         cluster,

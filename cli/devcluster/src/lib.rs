@@ -20,6 +20,7 @@ mod command;
 mod config;
 mod create;
 pub mod dump;
+mod errors;
 pub mod http;
 pub mod leak;
 pub mod limits;

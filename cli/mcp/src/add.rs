@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::Settings;
+use symbolon_settings::text::shell_words;
 
 use super::package::Package;
 use super::serve::parsed;
 use super::servers::{self, Server};
 use super::{keys, tools, trial};
-use crate::failure::Error;
-use crate::output::say;
-use crate::settings::Settings;
-use crate::text::shell_words;
 
 #[derive(Debug, Args)]
 #[command(
@@ -22,7 +22,7 @@ use crate::text::shell_words;
         symbolon mcp add sales --env DATABASE_URI=prod/sales/url -- uvx postgres-mcp\n  \
         symbolon mcp add git -- uvx mcp-server-git        # without a key, for the rules"
 )]
-pub(crate) struct Add {
+pub struct Add {
     /// Name by which clients start it
     name: String,
     /// Do not start it now to show its tools

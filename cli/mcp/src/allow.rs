@@ -5,15 +5,15 @@ use std::str::FromStr;
 
 use clap::Args;
 use serde_json::Value;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
 use super::pins::Pins;
 use super::rules::{Texts, fits, is_sql, limit};
 use super::seen;
 use super::servers;
-use crate::failure::Error;
-use crate::output::say;
-use crate::settings::Settings;
 
 /// `ARGUMENT=TEXT`.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ Examples:
 
 A server without rules has all its tools open; the first rule closes all others. The rules are in mcp.toml, beside your
 configuration, and a server has them from its next start.")]
-pub(crate) struct Allow {
+pub struct Allow {
     /// Name of the server
     server: String,
     /// Name of the tool; * stands for any letters
@@ -123,7 +123,7 @@ fn known(allow: &Allow, settings: &Settings) -> Result<(), Error> {
 #[command(
     after_help = "Example:\n  symbolon mcp check github create_issue owner=acme repo=web\n\nExits with 4 if the call would be refused."
 )]
-pub(crate) struct Check {
+pub struct Check {
     /// Name of the server
     server: String,
     /// Name of the tool

@@ -4,50 +4,12 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::settings::{Readers, Settings, home, replace_file};
+use symbolon_scan::known_places::{IN_HOMES, IN_PROJECTS};
+
 use super::json::Json;
 use super::toml::Toml;
-use crate::failure::{Error, local};
-use crate::settings::{Readers, Settings, home, replace_file};
-
-/// Where clients keep their servers, in a project and in the user's home.
-pub(in crate::verbs) const IN_PROJECTS: [&str; 10] = [
-    ".mcp.json",
-    ".cursor/mcp.json",
-    ".vscode/mcp.json",
-    ".gemini/settings.json",
-    ".codex/config.toml",
-    ".github/mcp.json",
-    ".roo/mcp.json",
-    ".zed/settings.json",
-    "opencode.json",
-    "opencode.jsonc",
-];
-pub(in crate::verbs) const IN_HOMES: [&str; 19] = [
-    ".claude.json",
-    ".cursor/mcp.json",
-    ".config/Code/User/mcp.json",
-    ".config/Code/User/settings.json",
-    ".config/Code - Insiders/User/mcp.json",
-    ".config/VSCodium/User/mcp.json",
-    ".vscode-server/data/User/mcp.json",
-    ".config/Claude/claude_desktop_config.json",
-    ".gemini/settings.json",
-    ANTIGRAVITY,
-    ".codeium/windsurf/mcp_config.json",
-    ".copilot/mcp-config.json",
-    ".codex/config.toml",
-    CLINE,
-    ROO_CODE,
-    ".config/zed/settings.json",
-    ".config/opencode/opencode.json",
-    ".config/opencode/opencode.jsonc",
-    ".config/opencode/config.json",
-];
-pub(super) const ANTIGRAVITY: &str = ".gemini/config/mcp_config.json";
-pub(super) const CLINE: &str =
-    ".config/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json";
-pub(super) const ROO_CODE: &str =
-    ".config/Code/User/globalStorage/rooveterinaryinc.roo-cline/settings/mcp_settings.json";
 
 /// The variables that a client's settings give a server of ours: many need more than a key.
 pub(super) fn variables_of(server: &str) -> Vec<(String, String)> {
@@ -152,7 +114,7 @@ pub(super) struct Remote {
 }
 
 pub(super) fn read(path: &Path) -> Result<Box<dyn Document>, Error> {
-    of_text(path, &crate::text::read(path)?)
+    of_text(path, &symbolon_settings::text::read(path)?)
 }
 
 /// Reads settings that may be missing or empty, as before a client's first server.

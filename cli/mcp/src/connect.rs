@@ -3,16 +3,17 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::settings::{Settings, home};
+use symbolon_scan::known_places::{ANTIGRAVITY, CLINE, ROO_CODE};
 
-use super::client::{ANTIGRAVITY, CLINE, ROO_CODE, command, is_ours, read_or_new, variables_of, write};
+use super::client::{command, is_ours, read_or_new, variables_of, write};
 use symbolon_proxy::forms::named::is_reference;
 
 use super::keys::given;
 use super::servers;
-use crate::agree;
-use crate::failure::{Error, local, usage};
-use crate::output::{Record, say};
-use crate::settings::{Settings, home};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -20,7 +21,7 @@ Examples:
   symbolon mcp connect cursor                # all servers of symbolon mcp list
   symbolon mcp connect claude-code github
   symbolon mcp connect cursor --remove       # takes it back")]
-pub(crate) struct Connect {
+pub struct Connect {
     /// The client
     client: Client,
     /// Names of servers; all, if none is named

@@ -4,9 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
+use symbolon_cli_common::bulk_write::{Change, Item, compare};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::names;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::session::secret_path;
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_proxy::apis::Apis;
 use symbolon_proxy::host::{HTTPS, Target};
+use symbolon_settings::text::{shell_word, shell_words};
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -15,13 +22,6 @@ use super::keys::{self, Given};
 use super::package::{self, Package, without_version};
 use super::serve::{is_container, parsed};
 use super::servers::{self, Server};
-use crate::failure::Error;
-use crate::names;
-use crate::output::say;
-use crate::session::secret_path;
-use crate::settings::Settings;
-use crate::text::{shell_word, shell_words};
-use crate::verbs::import::{Change, Item, compare};
 
 /// How settings name this machine.
 const HERE: [&str; 2] = ["localhost", "127.0.0.1"];

@@ -6,6 +6,14 @@ use std::path::{Path as FilePath, PathBuf};
 
 use clap::Args;
 use futures::StreamExt;
+use symbolon_cli_common::agree;
+use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write as write_values};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::limits::SERVER_TRIED_WITHIN;
+use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::settings::{MCP_SERVERS, Settings};
 use symbolon_wire::path::Path;
 
 use super::client::{self, Remote, write};
@@ -14,14 +22,6 @@ use super::keys::{self, Given};
 use super::package::Package;
 use super::servers::{self, Server};
 use super::trial::{self, Silent, Tools, Trial};
-use crate::agree;
-use crate::failure::{Error, local, usage};
-use crate::limits::SERVER_TRIED_WITHIN;
-use crate::output::{Record, counted, say};
-use crate::progress::while_waiting;
-use crate::session::{connect_for_long, secret_path};
-use crate::settings::{MCP_SERVERS, Settings};
-use crate::verbs::import::{Change, Item, check, compare, write as write_values};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -30,7 +30,7 @@ Examples:
   symbolon mcp import ~/.cursor/mcp.json --to prod/mcp --keep SLACK_TEAM_ID
 
 It shows each key that it finds, and changes nothing before you agree. The rest of the files stays as it is.")]
-pub(crate) struct Import {
+pub struct Import {
     /// Settings files; if none is named, those that clients have on this machine and in this project
     files: Vec<PathBuf>,
     /// Folder that takes the keys
@@ -64,7 +64,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     if found.is_empty() {
         say(&format!("there is no key to take in {}", read.join(", ")));
         tell_of_the_rest(&files, settings);
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let client = connect_for_long(settings).await?;
     let known = servers::all(&settings.user_file)?;
@@ -189,14 +189,14 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     if floats {
         say("Newer versions of their packages start by themselves. To fix the versions: symbolon mcp update");
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Names lines that may still hold keys, in whatever form.
 fn tell_of_the_rest(files: &[PathBuf], settings: &Settings) {
     for path in files {
         // Those that cannot be read were told before.
-        let lines = crate::text::read(path).map(|text| keys::lines_with_keys(&text, &settings.apis));
+        let lines = symbolon_settings::text::read(path).map(|text| keys::lines_with_keys(&text, &settings.apis));
         let lines: Vec<String> = lines.unwrap_or_default().iter().map(ToString::to_string).collect();
         if let Some(first) = lines
             .get(..lines.len().min(LINES_NAMED))

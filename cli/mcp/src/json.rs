@@ -2,9 +2,9 @@
 
 use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstInputValue, CstObject, CstObjectProp, CstRootNode};
+use symbolon_cli_common::failure::{Error, local};
 
 use super::client::{Document, Entry, Remote};
-use crate::failure::{Error, local};
 
 pub(super) struct Json {
     root: CstRootNode,

@@ -1,15 +1,16 @@
 //! `mcp`: MCP servers that use keys without having them, and clients' settings without keys.
+#![forbid(unsafe_code)]
 
 mod add;
 mod allow;
-pub(super) mod client;
+pub(crate) mod client;
 mod connect;
 mod found;
 mod import;
 mod json;
 mod keys;
 mod mediator;
-pub(crate) mod message;
+pub mod message;
 mod package;
 mod pins;
 mod review;
@@ -24,15 +25,15 @@ mod trial;
 mod update;
 
 use clap::Subcommand;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::session::outside_of_runs;
+use symbolon_cli_common::settings::Settings;
+use symbolon_settings::text::shell_words;
 
-use crate::failure::Error;
-use crate::output::{Record, say};
-use crate::session::outside_of_runs;
-use crate::settings::Settings;
-use crate::text::shell_words;
-
+/// The subcommands of `symbolon mcp`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Mcp {
+pub enum Mcp {
     /// Take the keys out of the settings of your MCP clients
     Import(import::Import),
     /// Add a server, or replace one
@@ -63,7 +64,8 @@ pub(crate) enum Mcp {
     Serve(serve::Serve),
 }
 
-pub(crate) async fn mcp(verb: Mcp, settings: &Settings) -> Result<u8, Error> {
+/// Runs a subcommand, and returns the exit code.
+pub async fn mcp(verb: Mcp, settings: &Settings) -> Result<u8, Error> {
     outside_of_runs()?;
     match verb {
         Mcp::Import(import) => return import::import(&import, settings).await,
@@ -78,7 +80,7 @@ pub(crate) async fn mcp(verb: Mcp, settings: &Settings) -> Result<u8, Error> {
         Mcp::Remove { name } => remove(&name, settings)?,
         Mcp::Serve(serve) => return serve::serve(&serve, settings).await,
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {

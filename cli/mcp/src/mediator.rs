@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use symbolon_cli_common::limits::{ARGUMENTS_BYTES_KEPT, MESSAGE_BYTES_MAX};
+use symbolon_cli_common::output::printable;
+use symbolon_run::child::lines::Between;
+use symbolon_run::child::tell;
+use symbolon_run::run_log::Log;
 
 use super::message::{Invalid, line, read};
 use super::pins::Pins;
 use super::rules::Rules;
 use super::said::{mended, offered};
 use super::seen::INSTRUCTIONS;
-use crate::child::lines::Between;
-use crate::child::tell;
-use crate::limits::{ARGUMENTS_BYTES_KEPT, MESSAGE_BYTES_MAX};
-use crate::output::printable;
-use crate::runs::Log;
 
 pub(super) struct Mediator {
     /// `None` allows all tools.

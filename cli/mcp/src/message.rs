@@ -10,15 +10,17 @@ use super::rules::folded;
 
 /// A call of a tool.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Call {
+pub struct Call {
     pub(super) id: Value,
-    pub(crate) tool: String,
-    pub(crate) arguments: Map<String, Value>,
+    /// The name of the tool.
+    pub tool: String,
+    /// The arguments of the call.
+    pub arguments: Map<String, Value>,
 }
 
 /// Why a message is refused.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Invalid {
+pub struct Invalid {
     id: Value,
     code: i32,
     pub(super) why: String,
@@ -84,7 +86,7 @@ impl<'de> Deserialize<'de> for Strict {
 }
 
 /// The call that a message makes, if it makes one.
-pub(crate) fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
+pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
     let invalid = |id: &Value, code, why: &str| Invalid {
         id: id.clone(),
         code,

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
 
+use symbolon_cli_common::limits::VERSION_FOUND_WITHIN;
+use symbolon_cli_common::progress::while_waiting;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::servers::Server;
-use crate::limits::VERSION_FOUND_WITHIN;
-use crate::progress::while_waiting;
 
 /// A package in a server's command.
 #[derive(Debug, PartialEq)]

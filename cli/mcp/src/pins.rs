@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::{Value, json};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::counted;
+use symbolon_run::child::tell;
 
 use super::seen::{self, INSTRUCTIONS, Tools};
-use crate::child::tell;
-use crate::failure::Error;
-use crate::output::counted;
 
 pub(super) struct Pins {
     user_file: PathBuf,

@@ -5,14 +5,14 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use serde_json::Value;
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all, yaml};
+use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
 use super::seen;
 use super::servers;
-use crate::agree;
-use crate::failure::{Error, usage};
-use crate::output::{Record, changes, counted, printable, say, write_all, yaml};
-use crate::settings::Settings;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -22,7 +22,7 @@ Examples:
 
 Look for a description that tells the agent to do something else: it would obey. Only somebody on a
 terminal can open tools.")]
-pub(crate) struct Review {
+pub struct Review {
     /// Name of the server
     server: String,
     /// Tools to open; without one, all that are closed as new or changed

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::failure::{Error, file, local};
-use crate::settings::{MCP_TOOLS, Readers, replace_file};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::settings::{MCP_TOOLS, Readers, replace_file};
 
 /// A server's tools by name, as it described them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

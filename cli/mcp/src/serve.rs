@@ -5,22 +5,21 @@ use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Parser as _};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::settings::Settings;
+use symbolon_run::child::OURSELVES;
+use symbolon_run::child::lines::Between;
+use symbolon_run::{Run, RunArguments, run_with};
 
 use super::mediator::Mediator;
 use super::package::program;
 use super::pins::Pins;
 use super::servers::{self, Server};
-use crate::args::{Arguments, Verb};
-use crate::child::OURSELVES;
-use crate::child::lines::Between;
-use crate::failure::{Error, local, usage};
-use crate::settings::Settings;
-use crate::verbs::run::{self, Run};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon mcp serve github\n\n\
                         Clients start this: symbolon mcp connect writes it into their settings. Only the server can use its keys.")]
-pub(crate) struct Serve {
+pub struct Serve {
     /// Name of the server
     name: String,
     /// Take it, and its tools, from the folder of this file: a trial, which changes nothing of the user's
@@ -43,9 +42,9 @@ pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Erro
     let between = Some(|log| Arc::new(Mediator { rules, pins, log }) as Arc<dyn Between>);
     let ended = match &server.context {
         Some(context) if settings.context.as_ref() != Some(context) => {
-            run::run_with(&run, between, &settings.of_context(context)?).await
+            run_with(&run, between, &settings.of_context(context)?).await
         }
-        _ => run::run_with(&run, between, settings).await,
+        _ => run_with(&run, between, settings).await,
     };
     ended.map(|ended| ended.code)
 }
@@ -66,10 +65,10 @@ fn find_programs_in(folder: &str) -> Result<(), Error> {
 
 /// The run that a server's words describe, in a network of its own if it has keys there.
 pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
-    let words = ["symbolon", "run"]
+    let words = ["symbolon run"]
         .into_iter()
         .chain(server.run.iter().map(String::as_str));
-    let arguments = Arguments::try_parse_from(words).map_err(|error| {
+    let arguments = RunArguments::try_parse_from(words).map_err(|error| {
         let text = error.to_string();
         // The first paragraph is the error; usage follows.
         let told: Vec<&str> = text
@@ -80,16 +79,14 @@ pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
         usage(told.join(" ").trim_start_matches("error: "))
             .next("symbolon run --help shows the options; after them come -- and the server's command")
     })?;
-    let Verb::Run(mut run) = arguments.verb else {
-        return Err(local("these words are no run"));
-    };
+    let mut run = arguments.run;
     if run.keep_keys_to_itself() && is_container(server.command()) {
         return Err(
             usage("a container runs outside the server's network, where --proxy does not reach it")
                 .next("start the server itself, with npx or uvx; or give the container the value: --env NAME=PATH"),
         );
     }
-    Ok(*run)
+    Ok(run)
 }
 
 /// Whether a command starts its program outside of the network that it has itself.

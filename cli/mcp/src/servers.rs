@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::settings::{MCP_SERVERS, Readers, read, replace_file};
 use symbolon_wire::Code;
 
 use super::package::program;
 use super::rules::{Rules, Texts};
-use crate::failure::{Error, local, usage};
-use crate::settings::{MCP_SERVERS, Readers, read, replace_file};
 
 /// How a server is started.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -115,7 +115,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
         true => Ok(()),
         false => Err(usage(format!(
             "'{}' is no name for a server: letters, digits, '-', '_' and '.'",
-            crate::output::printable(name)
+            symbolon_cli_common::output::printable(name)
         ))),
     }
 }
@@ -124,7 +124,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
 pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>>) -> Result<(), Error> {
     let place = place(user_file);
     let text = match place.exists() {
-        true => crate::text::read(&place)?,
+        true => symbolon_settings::text::read(&place)?,
         false => String::new(),
     };
     let wrong = |why: &dyn std::fmt::Display| local(format!("{}: {why}", place.display()));

@@ -1,9 +1,9 @@
 //! Settings in TOML, as Codex has them.
 
+use symbolon_cli_common::failure::{Error, local};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, value};
 
 use super::client::{Document, Entry, Remote};
-use crate::failure::{Error, local};
 
 /// The key of Codex's servers.
 const SERVERS: &str = "mcp_servers";

@@ -1,13 +1,13 @@
 //! `mcp list SERVER`: its tools, as the server describes them.
 
 use serde_json::Value;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::settings::Settings;
 
 use super::rules::Rules;
 use super::seen::{self, INSTRUCTIONS};
 use super::servers;
-use crate::failure::Error;
-use crate::output::Record;
-use crate::settings::Settings;
 
 pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
     let rules = servers::one(&settings.user_file, server)?.tools;

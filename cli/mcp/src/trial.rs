@@ -8,6 +8,13 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::limits::{SERVER_ENDS_WITHIN, SERVER_LISTS_WITHIN};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
+use symbolon_run::child::OURSELVES;
+use symbolon_run::child::left::Below;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
@@ -16,13 +23,6 @@ use tokio::time::timeout;
 use super::client::{self, Entry};
 use super::seen;
 use super::servers::{self, Server};
-use crate::child::OURSELVES;
-use crate::child::left::Below;
-use crate::failure::{Error, local};
-use crate::limits::{SERVER_ENDS_WITHIN, SERVER_LISTS_WITHIN};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::settings::Settings;
 
 /// The last version that begins with `initialize`, and the first without.
 const WITH_SESSIONS: &str = "2025-11-25";

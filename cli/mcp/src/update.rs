@@ -1,14 +1,14 @@
 //! `mcp update`: takes the newest version of servers' packages.
 
 use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::settings::Settings;
 
 use super::package::Package;
 use super::seen;
 use super::servers;
 use super::trial;
-use crate::failure::Error;
-use crate::output::{Record, say};
-use crate::settings::Settings;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -17,7 +17,7 @@ Examples:
   symbolon mcp update github
 
 Tools that the new version adds or changes stay closed until symbolon mcp review.")]
-pub(crate) struct Update {
+pub struct Update {
     /// Names of servers; all, if none is named
     servers: Vec<String>,
 }

@@ -4,38 +4,41 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 use std::str::FromStr;
 
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
+use symbolon_cli_common::names::variable;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::references::{MARK, PROXY, has_references, target};
+use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
-use crate::failure::{Error, file, local, usage};
-use crate::limits::CONFIG_BYTES_MAX;
-use crate::names::variable;
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::references::{MARK, PROXY, has_references, target};
-use crate::session::secret_path;
-use crate::verbs::run::proxy::Asked;
+use crate::proxy::Asked;
 
 /// `NAME=path/of/secret`, or `NAME=path/of/secret#part`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::verbs) struct Binding {
-    pub(in crate::verbs) name: String,
-    pub(in crate::verbs) path: Path,
+pub struct Binding {
+    /// The name of the environment variable.
+    pub name: String,
+    /// The path of the secret.
+    pub path: Path,
     /// The part of the value that is wanted, if not all of it.
     pub(super) part: Option<String>,
 }
 
 impl Binding {
     /// As `--env` takes it.
-    pub(in crate::verbs) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         let part = String::from_iter(self.part.iter().map(|part| format!("#{}", part.escape_debug())));
         format!("{}={}{part}", self.name, self.path)
     }
 
-    pub(in crate::verbs) async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
+    /// Reads the value for this variable from the cluster.
+    pub async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
         let whole = super::read(client, &self.path, purpose).await?;
         match &self.part {
             Some(part) => super::parts::part(&self.path, whole.expose(), part),
@@ -70,13 +73,14 @@ impl FromStr for Binding {
 
 /// Variables and APIs that a file names.
 #[derive(Default)]
-pub(crate) struct Named {
-    pub(in crate::verbs) variables: Vec<Binding>,
+pub struct Named {
+    /// The variables whose values are secrets.
+    pub variables: Vec<Binding>,
     pub(super) apis: Vec<Asked>,
     /// The variables that name one of these APIs, each with its secret.
-    pub(in crate::verbs) proxied: Vec<Binding>,
+    pub proxied: Vec<Binding>,
     /// Of a file with references: its text, and the names of its other variables.
-    pub(in crate::verbs) text: Option<Zeroizing<String>>,
+    pub text: Option<Zeroizing<String>>,
     pub(super) plain: Vec<String>,
 }
 
@@ -89,14 +93,14 @@ pub(super) fn text_of(path: &FilePath) -> Result<Zeroizing<String>, Error> {
             path.display()
         )));
     }
-    let text = Zeroizing::new(crate::text::read(path)?);
-    crate::text::check_line_ends(text.trim_end(), path)?;
+    let text = Zeroizing::new(symbolon_settings::text::read(path)?);
+    symbolon_settings::text::check_line_ends(text.trim_end(), path)?;
     Ok(text)
 }
 
 /// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
 /// begins a comment. A file that has the mark or a reference is a `.env` file with values.
-pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
+pub fn of_file(path: &FilePath) -> Result<Named, Error> {
     let text = text_of(path)?;
     if has_references(&text) {
         return of_text(&text, path);
@@ -131,13 +135,13 @@ pub(in crate::verbs) fn of_file(path: &FilePath) -> Result<Named, Error> {
 }
 
 /// Reads the text of a file with references.
-pub(crate) fn of_text(text: &str, path: &FilePath) -> Result<Named, Error> {
+pub fn of_text(text: &str, path: &FilePath) -> Result<Named, Error> {
     let wrong = |why: String| {
         local(format!("{}: {why}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
     };
     let (variables, proxied) =
-        crate::dotenv::parse_beside(text, Vec::new()).map_err(|error| wrong(error.message.clone()))?;
+        symbolon_cli_common::dotenv::parse_beside(text, Vec::new()).map_err(|error| wrong(error.message.clone()))?;
     let mut named = Named {
         text: Some(Zeroizing::new(text.to_owned())),
         ..Named::default()
@@ -193,7 +197,7 @@ pub(super) fn is_of_command((name, path): &(String, Path)) -> bool {
 }
 
 /// The secrets in a folder, by the names of their variables.
-pub(in crate::verbs) async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
+pub async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
     let (mut found, mut after) = (BTreeMap::new(), String::new());
     loop {

@@ -4,6 +4,11 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::limits::CHECKED_WITHIN;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::Apis;
 use symbolon_proxy::bound::Bound;
@@ -21,11 +26,6 @@ use tokio::time::timeout;
 
 use super::files::Files;
 use super::guard::Guard;
-use crate::failure::{Error, file, local};
-use crate::limits::CHECKED_WITHIN;
-use crate::output::Record;
-use crate::progress::while_waiting;
-use crate::settings::Settings;
 
 /// A name that no DNS server knows (RFC 6761).
 const HOST: &str = "api.symbolon.test";
@@ -291,7 +291,11 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     settings
         .output
         .list(&records, "none of the known clients is installed")?;
-    Ok(if all_work { crate::DONE } else { Exit::Failure as u8 })
+    Ok(if all_work {
+        symbolon_cli_common::failure::DONE
+    } else {
+        Exit::Failure as u8
+    })
 }
 
 async fn succeeds(words: &[&str]) -> bool {

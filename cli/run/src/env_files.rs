@@ -5,17 +5,18 @@ use std::ffi::OsString;
 use std::path::Path as FilePath;
 use std::process::Command;
 
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::references::{Agreed, PREFIX};
+use symbolon_cli_common::settings::Settings;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use super::Run;
 use super::bindings::{self, Binding, Named};
 use super::guard::Guard;
-use crate::dotenv::{self, Variable};
-use crate::failure::Error;
-use crate::output::say;
-use crate::references::{Agreed, PREFIX};
-use crate::settings::Settings;
 
 /// The files of a run, in their order. A later one overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(Named, Agreed)>);

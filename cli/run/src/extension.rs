@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::pending;
+use symbolon_cli_common::times::brief;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
 use symbolon_wire::Code;
 use symbolon_wire::rights::EXTENSION_MARK;
 
 use crate::child::tell;
-use crate::times::brief;
 
 /// The longest pause between two looks. Nodes report a new approval immediately.
 const LOOK_EVERY: Duration = Duration::from_secs(600);

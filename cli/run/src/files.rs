@@ -6,17 +6,17 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path as FilePath, PathBuf};
 
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::limits::STARTED_WITHIN;
+use symbolon_cli_common::settings::home;
 use symbolon_proxy::clients;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
 use symbolon_wire::path::Path;
 use tempfile::TempDir;
 
-use crate::failure::{Error, file, local};
-use crate::limits::STARTED_WITHIN;
-use crate::settings::home;
-use crate::verbs::run::guard::Guard;
-use crate::verbs::run::proxy::Proxying;
+use crate::guard::Guard;
+use crate::proxy::Proxying;
 
 /// Linux keeps this folder in memory, so that nothing reaches a disk.
 const MEMORY: &str = "/dev/shm";

@@ -7,13 +7,13 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::sync::Arc;
 
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::say;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::bound::Bound;
 use zeroize::Zeroizing;
 
 use super::proxy::Key;
-use crate::failure::{Error, local, usage};
-use crate::output::say;
 
 /// The APIs of a run.
 pub(super) struct Guard(Vec<Arc<Bound>>);

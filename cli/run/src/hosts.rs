@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
+use symbolon_cli_common::agree::answer;
+use symbolon_cli_common::consent::Consents;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::{AGREED_HOSTS, Settings};
 use symbolon_client::Client;
 use symbolon_proxy::apis::Site;
 use symbolon_proxy::host::HTTPS;
 
-use crate::agree::answer;
-use crate::consent::Consents;
-use crate::failure::{Error, usage};
-use crate::progress::while_waiting;
-use crate::settings::{AGREED_HOSTS, Settings};
-use crate::verbs::run::proxy::Api;
+use crate::proxy::Api;
 
 /// The entry of a secret's metadata that names the hosts for its value.
 const ENTRY: &str = "hosts";

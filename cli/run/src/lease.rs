@@ -8,6 +8,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Rights};
 use symbolon_gateway::lease::Lease;
 use symbolon_gateway::roles::RoleName;
@@ -16,10 +19,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::bindings::Binding;
 use super::files::Files;
 use crate::child::tell;
-use crate::failure::{Error, usage};
-use crate::output::{printable, say};
-use crate::progress::while_waiting;
-use crate::verbs::lease::{certificates_for, unverified_warning};
+use crate::lease_tls::{certificates_for, unverified_warning};
 
 /// With this name the parts of a login get the variables that `psql` reads.
 const LIBPQ: &str = "PG";

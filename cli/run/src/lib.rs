@@ -1,21 +1,27 @@
-//! `run -- CMD`: gives a command secrets, in its environment or in files, and masks them in its output; or lets it use
+//! `symbolon run -- CMD` gives a command secrets, in its environment or in files, and masks them in its output; or lets it use
 //! keys through a proxy, without having them.
+#![forbid(unsafe_code)]
 
-pub(crate) mod bindings;
+pub mod bindings;
 mod check;
+pub mod child;
 mod env_files;
 mod extension;
 mod files;
 mod guard;
 mod hosts;
 mod lease;
+pub mod lease_tls;
 mod lock;
-pub(super) mod masking;
+pub mod masking;
 mod out_of_reach;
 mod parts;
 mod proxy;
 mod renew;
-pub(in crate::verbs) mod restart;
+pub mod restart;
+pub mod run_log;
+pub mod runs;
+mod sandbox;
 mod serve;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,33 +32,45 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Parser};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, list_beside};
+use symbolon_cli_common::settings::{Global, Settings};
+use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
 use symbolon_client::voucher::marked;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-use crate::child::{self, apart::Apart, lines::Between};
-use crate::failure::{Error, local, usage};
-use crate::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::runs::Log;
-use crate::session::connect_for_long;
-use crate::settings::Settings;
-use crate::times::parse_duration;
-use crate::verbs::secrets::list_beside;
+use crate::child::lines::Between;
+use crate::run_log::Log;
+use crate::sandbox::Apart;
 use bindings::{Binding, Named};
 use env_files::{EnvFiles, Plain};
 use files::Files;
 use guard::Guard;
 use lease::Leases;
 use proxy::Key;
-pub(super) use restart::Ended;
+pub(crate) use restart::Ended;
 use restart::Watches;
 
+/// The arguments of `symbolon run`, parsed without the other commands. `mcp.toml` stores servers in this form.
+#[derive(Debug, Parser)]
+pub struct RunArguments {
+    /// Stored arguments may contain global flags. They are accepted, and have no effect.
+    #[command(flatten)]
+    _global: Global,
+    /// The options and the command to run.
+    #[command(flatten)]
+    pub run: Run,
+}
+
+/// The options of `symbolon run`.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "symbolon run [OPTIONS] --proxy <API=PATH> -- <CMD>...\n       \
@@ -72,7 +90,7 @@ use restart::Watches;
                         Settings such as 3000 or postgres are not.\n\
                         Other programs of the same user can read the environment of a command while it runs."
 )]
-pub(crate) struct Run {
+pub struct Run {
     /// Command and its arguments
     #[arg(last = true, required_unless_present = "check", value_name = "CMD")]
     command: Vec<OsString>,
@@ -80,7 +98,7 @@ pub(crate) struct Run {
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
     #[command(flatten)]
-    waiting: crate::waiting::Waiting,
+    waiting: symbolon_cli_common::waiting::Waiting,
     /// Do not mask the command's output
     #[arg(long)]
     no_mask: bool,
@@ -125,7 +143,7 @@ struct Given {
 
 impl Run {
     /// Gives the command a network of its own if it uses keys through the proxy; whether it does.
-    pub(super) fn keep_keys_to_itself(&mut self) -> bool {
+    pub fn keep_keys_to_itself(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
     }
@@ -147,7 +165,8 @@ impl Run {
     }
 }
 
-pub(crate) async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
+/// Runs the command with its secrets, and returns the exit code.
+pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
     if !run.check && !run.is_given_anything() && run.given.env_file.is_empty() {
         let told = "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
         return Err(usage(told).next("symbolon run --help"));
@@ -160,7 +179,7 @@ pub(crate) async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Runs the command; something may stand between it and our standard input, and records in the run's log.
-pub(super) async fn run_with(
+pub async fn run_with(
     run: &Run,
     between: Option<impl FnOnce(Arc<Log>) -> Arc<dyn Between>>,
     settings: &Settings,
@@ -441,13 +460,13 @@ fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Apart
     let own = settings
         .private
         .iter()
-        .filter(|path| !run.no_hide && (is_hidden || crate::passphrase::guards(path)));
+        .filter(|path| !run.no_hide && (is_hidden || symbolon_cli_common::passphrase::guards(path)));
     let beside = std::fs::read_dir(".")
         .into_iter()
         .flatten()
         .filter_map(|entry| Some(entry.ok()?.path()));
     let beside = Vec::from_iter(beside.filter(|path| {
-        !run.no_hide && path.extension() == Some("identity".as_ref()) && crate::passphrase::guards(path)
+        !run.no_hide && path.extension() == Some("identity".as_ref()) && symbolon_cli_common::passphrase::guards(path)
     }));
     let mut own = own.chain(&beside).peekable();
     if let Some(file) = own
@@ -460,7 +479,8 @@ fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Apart
         ));
         return Ok(None);
     }
-    let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| crate::failure::file(path, &error));
+    let absolute =
+        |path: &PathBuf| std::path::absolute(path).map_err(|error| symbolon_cli_common::failure::file(path, &error));
     let hidden = own.chain(&run.hide).map(absolute).collect::<Result<Vec<_>, _>>()?;
     if let Some(missing) = run.hide.iter().find(|path| !path.exists()) {
         return Err(usage(format!("--hide: {} does not exist", missing.display())).next("check its spelling"));

@@ -8,18 +8,18 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::home;
 use symbolon_proxy::host::{HTTP, HTTPS, Reach};
 use symbolon_proxy::proxy::{OwnNetwork, Proxy};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::spawn_blocking;
 
-use crate::child::apart::{Apart, Doors, Network, Ports};
-use crate::failure::{Error, file, local, usage};
-use crate::output::say;
-use crate::settings::home;
-use crate::verbs::run::files::Files;
-use crate::verbs::run::proxy::{Options, Proxying};
-use crate::verbs::run::serve::serve;
+use crate::files::Files;
+use crate::proxy::{Options, Proxying};
+use crate::sandbox::{Apart, Doors, Network, Ports};
+use crate::serve::serve;
 
 /// The list of name servers, and one that names only the proxy.
 const RESOLVER: &str = "/etc/resolv.conf";

@@ -5,10 +5,10 @@ use symbolon_proxy::forms::is_everyday;
 use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
 use symbolon_wire::path::Path;
 
+use symbolon_cli_common::output::say;
 use symbolon_proxy::forms::key_names::may_mean_key;
 
 use super::guard::Guard;
-use crate::output::say;
 
 /// Masks the secrets among these values, each with the variable and the path that it has, and these passwords.
 pub(super) fn masked<'a>(
@@ -32,7 +32,7 @@ pub(super) fn masked<'a>(
 }
 
 /// What to mask of a value: all of it and the password in it, or nothing if it is a plain setting.
-pub(in crate::verbs) fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]> {
+pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]> {
     let value = value.trim_ascii();
     if value.is_empty() {
         return Vec::new();

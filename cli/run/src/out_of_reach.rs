@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
+use symbolon_cli_common::output::{counted, say};
 use symbolon_proxy::clients::MARK;
 
 use super::proxy::Proxying;
-use crate::output::{counted, say};
 
 /// Tells the user what a container needs to reach the proxy.
 pub(super) fn tell_of_containers(words: &[OsString]) {

@@ -3,13 +3,12 @@
 use serde_json::Value;
 use symbolon_accounts::address::Kind;
 use symbolon_accounts::login::Login;
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::failure::{Error, local};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;
-
-use crate::dotenv;
-use crate::failure::{Error, local};
 
 /// How names of the parts of an address end.
 const ENDS: [(&str, &[&str]); 3] = [
@@ -35,7 +34,11 @@ pub(super) fn part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes,
             true => "username, password, host, port or database of its login".to_owned(),
             false => names.join(", "),
         };
-        local(format!("{path} has no part {}", crate::output::printable(name))).next(format!("name one of: {known}"))
+        local(format!(
+            "{path} has no part {}",
+            symbolon_cli_common::output::printable(name)
+        ))
+        .next(format!("name one of: {known}"))
     })?;
     Ok(SecretBytes::copy_from(found.as_bytes()))
 }

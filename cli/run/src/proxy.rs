@@ -8,6 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::parse_duration;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{Apis, BadService, Service, Site, Wanted};
 use symbolon_proxy::bound::Bound;
@@ -22,14 +27,10 @@ use symbolon_wire::path::Path;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use crate::failure::{Error, local, usage};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::runs::{self, Log};
-use crate::settings::Settings;
-use crate::times::parse_duration;
-use crate::verbs::run::files::Files;
-use crate::verbs::run::guard::Guard;
+use crate::files::Files;
+use crate::guard::Guard;
+use crate::run_log as runs;
+use crate::run_log::Log;
 
 /// `API=path/of/secret`, or `NAME=path/of/secret@host`.
 #[derive(Debug, Clone)]
@@ -399,23 +400,20 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{Arguments, Verb};
+    use crate::RunArguments;
     use clap::Parser;
 
     /// The error for these options, with keys for OpenAI and for acme.example; `None` if they are valid.
     fn refusal(options: &[&str]) -> Option<String> {
         let words = [
-            "symbolon",
-            "run",
+            "symbolon run",
             "--proxy",
             "openai=prod/a",
             "--proxy",
             "acme=prod/b@acme.example",
         ];
         let words = [&words, options, &["--", "true"]].concat();
-        let Verb::Run(run) = Arguments::try_parse_from(words).unwrap().verb else {
-            panic!("another verb");
-        };
+        let run = RunArguments::try_parse_from(words).unwrap().run;
         let key = SecretBytes::copy_from(b"key");
         let api = |asked: &Asked| asked.found(Apis::known()).unwrap();
         let keys = run

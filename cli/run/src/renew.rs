@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
+use symbolon_cli_common::times::{now_ms, show_ms};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
@@ -11,8 +12,7 @@ use symbolon_proxy::bound::Closed;
 use tokio::time::timeout;
 
 use crate::child::tell;
-use crate::times::{now_ms, show_ms};
-use crate::verbs::run::proxy::Key;
+use crate::proxy::Key;
 
 /// Reads each key at intervals, and when the rights change. A new value replaces the old one. A refusal, or an outage of all nodes, closes the API and
 /// all its connections; the next answer with the key opens it again.

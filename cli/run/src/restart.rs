@@ -10,6 +10,9 @@ use futures::future::{join_all, pending};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Change, ChangeKind, Client, Watch};
 use symbolon_gateway::roles::LEASES;
 use symbolon_wire::Code;
@@ -18,22 +21,20 @@ use tokio::time::timeout;
 
 use crate::child::left::Below;
 use crate::child::{OURSELVES, signals};
-use crate::failure::{Error, local};
-use crate::output::say;
-use crate::progress::while_waiting;
 
 /// How long the news of a change may take that has ended the command already.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
 /// An entry in a secret's metadata: the versions before this one have leaked, and programs with them start anew at once.
-pub(in crate::verbs) const LEAKED: &str = "leaked_before";
+pub const LEAKED: &str = "leaked_before";
 
 /// How long a command may take to end before it starts anew.
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// How a command ended.
-pub(in crate::verbs) struct Ended {
-    pub(in crate::verbs) code: u8,
+pub struct Ended {
+    /// The exit code.
+    pub code: u8,
     /// A value has changed.
     pub(super) starts_anew: bool,
 }

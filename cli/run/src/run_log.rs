@@ -12,17 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::limits::RUNS_KEPT;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::times::{ms, now_ms, show_ms};
 use symbolon_proxy::journal::{Asked, Ended, Journal};
 use symbolon_proxy::refusal::Refusal;
 
 use crate::child::tell;
-use crate::failure::{Error, file, local, usage};
-use crate::limits::RUNS_KEPT;
-use crate::output::say;
-use crate::times::{ms, now_ms, show_ms};
-
-/// The folder beside the user's configuration.
-pub(crate) const FOLDER: &str = "runs";
 
 /// A line of a run's log.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,7 +71,7 @@ pub(crate) struct Api {
 
 /// The log of a run, while it lasts.
 #[derive(Default)]
-pub(crate) struct Log {
+pub struct Log {
     /// `None` where no file can be written.
     file: Option<Mutex<File>>,
     /// The APIs that the command has called.
@@ -130,7 +127,7 @@ impl Log {
     }
 
     /// Logs a call of a tool.
-    pub(crate) fn called(&self, tool: &str, arguments: String, refused: Option<String>) -> io::Result<()> {
+    pub fn called(&self, tool: &str, arguments: String, refused: Option<String>) -> io::Result<()> {
         self.write(&Line::Call {
             time_ms: now_ms().map_err(|error| io::Error::other(error.to_string()))?,
             tool: tool.to_owned(),
@@ -230,7 +227,10 @@ fn is_running(name: &str) -> bool {
 
 /// Where the logs are.
 fn folder(user_file: &Path) -> PathBuf {
-    user_file.parent().unwrap_or_else(|| Path::new(".")).join(FOLDER)
+    user_file
+        .parent()
+        .unwrap_or_else(|| Path::new("."))
+        .join(symbolon_cli_common::settings::RUN_LOGS)
 }
 
 /// The names of all runs, oldest first.

@@ -3,20 +3,21 @@
 use std::collections::HashMap;
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::session::outside_of_runs;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{brief, now_ms, time};
 
-use crate::failure::Error;
-use crate::output::Record;
-use crate::runs::{Line, all, one};
-use crate::session::outside_of_runs;
-use crate::settings::Settings;
-use crate::times::{brief, now_ms, time};
+use crate::run_log::{Line, all, one};
 
+/// The options of `symbolon runs`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  symbolon runs\n  symbolon runs show                        # the newest\n  symbolon runs show 20261221-104501-4711 -o jsonl\n\n\
                   Only this machine keeps these logs. The nodes' audit logs record each read of a key."
 )]
-pub(crate) struct Runs {
+pub struct Runs {
     #[command(subcommand)]
     verb: Option<Verb>,
 }
@@ -31,13 +32,14 @@ enum Verb {
     },
 }
 
-pub(crate) fn runs(runs: &Runs, settings: &Settings) -> Result<u8, Error> {
+/// Prints the logs of earlier runs, and returns the exit code.
+pub fn runs(runs: &Runs, settings: &Settings) -> Result<u8, Error> {
     outside_of_runs()?;
     match &runs.verb {
         None => list(settings)?,
         Some(Verb::Show { run }) => show(run.as_deref(), settings)?,
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {

@@ -4,13 +4,13 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use symbolon_cli_common::limits::QUIET;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::child::apart::Sockets;
-use crate::limits::QUIET;
+use crate::sandbox::Sockets;
 
 /// Forwards connections to the same port in the command's network.
 pub(super) async fn serve(listener: TcpListener, port: u16, sockets: Arc<Mutex<Sockets>>) {

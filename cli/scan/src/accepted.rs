@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::failure::{Error, file, local};
-use crate::limits::CONFIG_BYTES_MAX;
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
 
 pub(super) const FILE: &str = ".symbolonignore";
 /// Git abbreviates hashes to more digits as a repository grows.
@@ -25,10 +25,12 @@ impl Accepted {
             let text = match path.symlink_metadata() {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
                 Err(error) => return Err(file(&path, &error)),
-                Ok(about) if about.is_file() && about.len() <= CONFIG_BYTES_MAX => crate::text::read(&path)?,
+                Ok(about) if about.is_file() && about.len() <= CONFIG_BYTES_MAX => {
+                    symbolon_settings::text::read(&path)?
+                }
                 Ok(_) => return Err(local(format!("{} is no plain file, or too large", path.display()))),
             };
-            crate::text::check_line_ends(&text, &path)?;
+            symbolon_settings::text::check_line_ends(&text, &path)?;
             for (number, line) in (1..).zip(text.lines()) {
                 let line = line.split(" #").flat_map(|rest| rest.split("\t#")).next();
                 let line = line.unwrap_or_default().trim();

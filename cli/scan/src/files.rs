@@ -9,11 +9,11 @@ use std::sync::{Mutex, PoisonError};
 
 use nix::fcntl::OFlag;
 use symbolon_proxy::forms::Place;
+use symbolon_settings::text;
 use walkdir::{DirEntry, WalkDir};
 
 use super::findings::{Findings, Source};
 use super::history;
-use crate::text;
 
 /// Files are read in pieces of this size.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -204,7 +204,7 @@ pub(super) fn in_pieces(mut reader: impl BufRead, mut take: impl FnMut(&[u8], us
 }
 
 /// Whether every user of this machine can read the file.
-pub(in crate::verbs) fn others_can_read(path: &Path) -> bool {
+pub fn others_can_read(path: &Path) -> bool {
     let allows = |path: &Path, bit| path.metadata().is_ok_and(|about| about.mode() & bit != 0);
     path.canonicalize()
         .is_ok_and(|path| allows(&path, 0o4) && path.ancestors().skip(1).all(|folder| allows(folder, 0o1)))

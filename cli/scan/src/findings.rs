@@ -8,19 +8,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::show_ms;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 use symbolon_proxy::forms::{Forms, Found, Place};
+use symbolon_settings::text::shell_word;
 
 use super::accepted::{self, Accepted};
 use super::history::{Commit, Read};
 use super::others_can_read;
-use crate::failure::Error;
-use crate::output::{Record, counted, printable, say};
-use crate::settings::Settings;
-use crate::text::shell_word;
-use crate::times::show_ms;
-use crate::verbs::mcp::client::{IN_HOMES, IN_PROJECTS};
+use crate::known_places::{IN_HOMES, IN_PROJECTS};
 
 /// What is kept: keys, and the places of each.
 const KEYS_MAX: usize = 10_000;
@@ -377,7 +377,7 @@ fn day(commit: &Commit) -> String {
 }
 
 /// How a key that others may know is replaced, once it is the secret at this path.
-pub(in crate::verbs) fn renewal(key: &Found, path: &str) -> String {
+pub fn renewal(key: &Found, path: &str) -> String {
     let is_database = key.kind.ends_with(" login")
         && ["postgres", "mysql", "mariadb", "redis", "valkey"]
             .iter()

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use super::files;
 
 /// How many are read unless the user says otherwise.
-pub(in crate::verbs) const COMMITS: u32 = 10_000;
+pub const COMMITS: u32 = 10_000;
 const BYTES_MAX: u64 = 2 << 20;
 
 /// No programs, little memory, and names as they are.
@@ -26,27 +26,30 @@ const MEDIA: [&str; 12] = [
 ];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::verbs) struct Commit {
+pub(crate) struct Commit {
     pub(super) time_s: u64,
     pub(super) hash: String,
 }
 
 /// Lines that a commit has added in one place.
 #[derive(Default)]
-pub(in crate::verbs) struct Added {
+pub struct Added {
     pub(super) commit: Commit,
     pub(super) path: PathBuf,
     pub(super) line: usize,
-    pub(in crate::verbs) text: Vec<u8>,
+    /// The added lines.
+    pub text: Vec<u8>,
 }
 
 /// How far git got.
-pub(in crate::verbs) struct Read {
+pub struct Read {
     pub(super) commits: u32,
-    pub(in crate::verbs) failure: Option<io::Error>,
+    /// The error that stopped the reading early, if any.
+    pub failure: Option<io::Error>,
 }
 
-pub(in crate::verbs) fn is_within_one(folder: &Path) -> bool {
+/// Returns whether this directory is inside a git repository.
+pub fn is_within_one(folder: &Path) -> bool {
     folder.ancestors().any(|above| above.join(".git").exists())
 }
 
@@ -82,16 +85,18 @@ fn knows(file: &Path, words: &str) -> bool {
     told.is_some_and(|told| !told.stdout.is_empty())
 }
 
-pub(in crate::verbs) fn tracks(file: &Path) -> bool {
+/// Returns whether git tracks this file.
+pub fn tracks(file: &Path) -> bool {
     knows(file, "ls-files")
 }
 
-pub(in crate::verbs) fn ever_had(file: &Path) -> bool {
+/// Returns whether any commit has contained this file.
+pub fn ever_had(file: &Path) -> bool {
     knows(file, &format!("{LOG} -n1"))
 }
 
 /// Hands over all that the newest commits of all branches have added below a folder.
-pub(in crate::verbs) fn read(folder: &Path, most: u32, take: impl FnMut(&Added)) -> Read {
+pub fn read(folder: &Path, most: u32, take: impl FnMut(&Added)) -> Read {
     let count = most.min(i32::MAX.cast_unsigned());
     read_patches(
         folder,

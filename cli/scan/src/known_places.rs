@@ -1,9 +1,49 @@
-//! Where tools keep logins in a home folder.
+//! The files in which other tools store credentials.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::verbs::mcp::client::IN_HOMES;
+/// The files in which MCP clients list their servers, relative to a project.
+pub const IN_PROJECTS: [&str; 10] = [
+    ".mcp.json",
+    ".cursor/mcp.json",
+    ".vscode/mcp.json",
+    ".gemini/settings.json",
+    ".codex/config.toml",
+    ".github/mcp.json",
+    ".roo/mcp.json",
+    ".zed/settings.json",
+    "opencode.json",
+    "opencode.jsonc",
+];
+/// The files in which MCP clients list their servers, relative to the home directory.
+pub const IN_HOMES: [&str; 19] = [
+    ".claude.json",
+    ".cursor/mcp.json",
+    ".config/Code/User/mcp.json",
+    ".config/Code/User/settings.json",
+    ".config/Code - Insiders/User/mcp.json",
+    ".config/VSCodium/User/mcp.json",
+    ".vscode-server/data/User/mcp.json",
+    ".config/Claude/claude_desktop_config.json",
+    ".gemini/settings.json",
+    ANTIGRAVITY,
+    ".codeium/windsurf/mcp_config.json",
+    ".copilot/mcp-config.json",
+    ".codex/config.toml",
+    CLINE,
+    ROO_CODE,
+    ".config/zed/settings.json",
+    ".config/opencode/opencode.json",
+    ".config/opencode/opencode.jsonc",
+    ".config/opencode/config.json",
+];
+/// Antigravity's list of MCP servers.
+pub const ANTIGRAVITY: &str = ".gemini/config/mcp_config.json";
+/// Cline's list of MCP servers.
+pub const CLINE: &str = ".config/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json";
+/// Roo Code's list of MCP servers.
+pub const ROO_CODE: &str = ".config/Code/User/globalStorage/rooveterinaryinc.roo-cline/settings/mcp_settings.json";
 
 /// Files, and folders whose own files count.
 const PLACES: &str = "\

@@ -1,23 +1,25 @@
 //! `scan`: lists the keys that lie around. It opens no connection, writes no file, and keeps only digests of what it finds.
+#![forbid(unsafe_code)]
 
 mod accepted;
 mod files;
 mod findings;
-pub(super) mod history;
-mod known_places;
+pub mod history;
+pub mod known_places;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::settings::{Settings, home};
 use symbolon_proxy::forms::{Forms, Place};
 use symbolon_wire::codes::Exit;
 
-use crate::failure::{Error, file, local};
-use crate::settings::{Settings, home};
-pub(super) use files::others_can_read;
-pub(super) use findings::renewal;
+pub use files::others_can_read;
+pub use findings::renewal;
 use findings::{Findings, Source};
 
+/// The options of `symbolon scan`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -30,7 +32,7 @@ Example:
 It needs no cluster, connects to nothing, writes nothing, and shows at most a key's known beginning
 and four letters. The comment symbolon:allow behind a finding hides it, and so does a line
 COMMIT:FILE:LINE or FILE:LINE in the file .symbolonignore.")]
-pub(crate) struct Scan {
+pub struct Scan {
     /// Only these folders or files; - for standard input
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
@@ -46,11 +48,12 @@ pub(crate) struct Scan {
 }
 
 /// The forms of the known APIs, and of the user's own.
-pub(super) fn forms(settings: &Settings) -> Result<Forms, Error> {
+pub fn forms(settings: &Settings) -> Result<Forms, Error> {
     Forms::new(&settings.apis).map_err(|bad| local(format!("key_forms in the configuration: {bad}")))
 }
 
-pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
+/// Scans, prints the findings, and returns the exit code.
+pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     let real = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
     let (here, home) = (real(Path::new("."))?, home().and_then(|home| home.canonicalize().ok()));
     let (input, named): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
@@ -70,7 +73,7 @@ pub(crate) fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
             return Err(local("this folder is in no repository of git").next("leave out --staged"));
         }
         if !here.join(".git").exists() {
-            crate::output::say(
+            symbolon_cli_common::output::say(
                 "warning: staged files outside this folder are not read; run it in the repository's top folder",
             );
         }
@@ -128,7 +131,7 @@ fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
 /// Shows the findings, and returns the exit code.
 fn exit_code(scan: &Scan, findings: &Findings, settings: &Settings) -> Result<u8, Error> {
     Ok(match findings.show(settings)? || !scan.check {
-        true => crate::DONE,
+        true => symbolon_cli_common::failure::DONE,
         false => Exit::Failure as u8,
     })
 }

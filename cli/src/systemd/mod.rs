@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::process::geteuid;
-
-use crate::failure::{Error, file, local};
-use crate::output::say;
-use crate::settings::{Readers, Settings, replace_file};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 
 pub(crate) use sandbox::Sandbox;
 

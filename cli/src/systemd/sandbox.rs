@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::unistd::User;
+use symbolon_cli_common::failure::{Error, file, local, usage};
 
 use super::{CERTIFICATE_VARIABLES, absolute, setting_word, this_program};
-use crate::failure::{Error, file, local, usage};
 
 /// Those of `node/deploy/symbolon-node.service`, without the two that break users' programs: `MemoryDenyWriteExecute` (Node.js,
 /// Java) and `ProcSubset`. Home folders are empty rather than locked, so that single files can be bound into them.

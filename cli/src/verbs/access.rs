@@ -4,6 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::now_ms;
 use symbolon_client::Client;
 use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Principal, PrincipalKind, Resource, Rule};
 use symbolon_wire::Code;
@@ -13,12 +19,6 @@ use symbolon_wire::v1;
 
 use super::agent::{expired, find};
 use super::policy::in_force;
-use crate::failure::{Error, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
-use crate::times::now_ms;
 
 /// The tenant's name in policies.
 pub(super) const TENANT: &str = "default";
@@ -88,7 +88,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
         let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|one| rule(one, &set)).collect();
         settings.output.list(&records, &nothing)?;
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     };
     let records = each_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
         allowed(
@@ -107,7 +107,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     }
     let nothing = format!("no policy lets anybody {} {path}", access.action.name());
     settings.output.list(&records, &nothing)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// The principals, and the groups of jobs, that may do this with a secret.

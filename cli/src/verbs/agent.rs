@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{Expiry, now_ms, parse_duration, parse_expiry, show_ms, time};
 use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::path::Path as GroupName;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use crate::failure::{Error, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::connect;
-use crate::settings::Settings;
-use crate::times::{Expiry, now_ms, parse_duration, parse_expiry, show_ms, time};
 use crate::verbs::agent_change::{AgentChange, change, rekey, resume, suspend, suspension};
 use crate::verbs::command::{self, Saving, submit_or_save};
 use crate::verbs::identity::Public;
@@ -194,7 +194,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             let now_ms = now_ms()?;
             let records: Vec<Record> = found.principals.iter().map(|one| listed(one, now_ms)).collect();
             settings.output.list(&records, "nobody is registered")?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
         Agent::Remove { agent, saving } => {
             let client = connect(settings).await?;
@@ -223,7 +223,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
 
 /// Refuses a group that nodes would refuse, before anybody signs the command.
 pub(super) fn check_group(group: &str) -> Result<(), Error> {
-    let shown = crate::output::printable(group);
+    let shown = symbolon_cli_common::output::printable(group);
     if group == "operators" {
         return Err(usage("the group 'operators' is that of the roster").next("symbolon operator add"));
     }
@@ -303,7 +303,7 @@ pub(super) async fn find(client: &Client, agent: &str) -> Result<v1::Principal, 
     if let Some(known) = all.iter().find(exact) {
         return Ok(known.clone());
     }
-    let shown = crate::output::printable(agent);
+    let shown = symbolon_cli_common::output::printable(agent);
     match all.iter().filter(short).collect::<Vec<_>>().as_slice() {
         [] => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}")).next("symbolon agent list")),
         [known] => Ok((*known).clone()),

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, counted};
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{Expiry, now_ms, parse_expiry, show_ms};
 use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::agent::{check_group, expired, find_agent, submit, unnamed_groups};
-use crate::failure::{Error, usage};
-use crate::output::{Record, counted};
-use crate::session::connect;
-use crate::settings::Settings;
-use crate::times::{Expiry, now_ms, parse_expiry, show_ms};
 use crate::verbs::command::Saving;
 use crate::verbs::identity::Public;
 
@@ -97,7 +97,7 @@ pub(super) async fn suspend(
         )
     } else {
         let path = path
-            .map(|path| crate::session::secret_path(path.trim_end_matches('/')))
+            .map(|path| symbolon_cli_common::session::secret_path(path.trim_end_matches('/')))
             .transpose()?;
         if let Some(path) = path.as_ref().map(|path| path.as_str())
             && client
@@ -106,18 +106,18 @@ pub(super) async fn suspend(
                 .is_err_and(|error| error.code == symbolon_wire::Code::NotFound)
             && client.list(path, "", 1).await.is_ok_and(|page| page.entries.is_empty())
         {
-            if crate::times::parse_duration(path).is_ok() {
+            if symbolon_cli_common::times::parse_duration(path).is_ok() {
                 return Err(usage(format!("{path} is no secret or folder; nothing was suspended"))
                     .next(format!("for a time, write --for {path}")));
             }
-            crate::output::say(&format!(
+            symbolon_cli_common::output::say(&format!(
                 "warning: there is nothing in {path}, so this takes nothing away yet; check its spelling"
             ));
         }
         let now_ms = client.ask_the_time().await;
         let new = v1::Suspension {
             path: path.map(|path| path.to_string()).unwrap_or_default(),
-            until_ms: term.map_or(0, |term| now_ms.saturating_add(crate::times::ms(term))),
+            until_ms: term.map_or(0, |term| now_ms.saturating_add(symbolon_cli_common::times::ms(term))),
         };
         let others = found
             .suspensions
@@ -228,7 +228,7 @@ fn groups(found: &v1::Principal, join: &[String], leave: &[String]) -> Result<Ve
         let told = format!(
             "{} is not in the group '{}'",
             found.name,
-            crate::output::printable(absent)
+            symbolon_cli_common::output::printable(absent)
         );
         return Err(usage(told).because(format!("it is in: {}", found.groups.join(", "))));
     }

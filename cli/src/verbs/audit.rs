@@ -7,26 +7,25 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use symbolon_audit::follow::{Cursor, Entry, Follower};
+use symbolon_audit::labels::{decision, resource};
+use symbolon_audit::scan::scan;
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::limits::FOLLOW_EVERY;
+use symbolon_cli_common::output::{Record, counted, json_line, printable, say, write_all};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, connect_for_long, endpoint};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{brief as brief_time, now_ms, show_ms, time};
 use symbolon_client::Client;
 use symbolon_client::audit::{self, Audited};
 use symbolon_crypto::Hash;
 use symbolon_policy::Action;
 use symbolon_wire::Code;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
-use symbolon_wire::path::Path as SecretPath;
-use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
 use super::audit_saved;
-use super::audit_scan::scan;
 use super::audit_search::{self, Search, When};
-use crate::failure::{Error, file, usage};
-use crate::limits::FOLLOW_EVERY;
-use crate::output::{Record, counted, json_line, printable, say, write_all};
-use crate::progress::while_waiting;
-use crate::session::{connect, connect_for_long, endpoint};
-use crate::settings::Settings;
-use crate::times::{brief as brief_time, now_ms, show_ms, time};
 use crate::verbs::prove::Prove;
 use crate::verbs::status::lost;
 
@@ -168,7 +167,7 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 to.display()
             ));
             settings.output.one(&audited(&done))?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
     }
 }
@@ -209,7 +208,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         match scanned {
             Ok(scanned) => audit_search::missing(node, scanned),
             // The reader is gone.
-            Err(_) if closed => return Ok(crate::DONE),
+            Err(_) if closed => return Ok(symbolon_cli_common::failure::DONE),
             Err(error) if stopped => return Err(error),
             Err(error) => {
                 say(&format!(
@@ -228,7 +227,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
             place.display()
         ));
     }
-    Ok(failed.map_or(crate::DONE, |error| error.code.exit() as u8))
+    Ok(failed.map_or(symbolon_cli_common::failure::DONE, |error| error.code.exit() as u8))
 }
 
 async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
@@ -245,7 +244,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
             _ => error,
         })?;
         settings.output.one(&audited(&done))?;
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     if verify.genesis.is_some() {
         return Err(usage("--genesis is for a log or a proof in files").next("add --dir FOLDER or --proof FILE"));
@@ -266,7 +265,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         match done {
             Ok(done) => records.push(audited(&done)),
             Err(error) => {
-                crate::failure::show(&error);
+                symbolon_cli_common::failure::show(&error);
                 if worst.as_ref().is_none_or(|worst| worst.code != Code::AuditBroken) {
                     worst = Some(error);
                 }
@@ -274,7 +273,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         }
     }
     settings.output.list(&records, "no log could be verified")?;
-    Ok(worst.map_or(crate::DONE, |error| error.code.exit() as u8))
+    Ok(worst.map_or(symbolon_cli_common::failure::DONE, |error| error.code.exit() as u8))
 }
 
 fn audited(done: &Audited) -> Record {
@@ -336,7 +335,7 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
             say(&format!("warning: node {node}: {}", error.message));
         }
         if !tail.follow {
-            return show_all(&turn.entries, tail.wide, settings).map(|()| crate::DONE);
+            return show_all(&turn.entries, tail.wide, settings).map(|()| symbolon_cli_common::failure::DONE);
         }
         let own = client.identity().principal();
         let others =
@@ -383,14 +382,6 @@ fn brief(entry: &Entry, now_ms: u64) -> (Record, String) {
     (record, leaf.policies.join("; "))
 }
 
-pub(super) fn decision(leaf: &AuditLeaf) -> String {
-    match Code::from_number(leaf.code).filter(|_| !leaf.allowed) {
-        Some(code) => format!("refused {code}"),
-        None if leaf.allowed => "allowed".to_owned(),
-        None => "refused".to_owned(),
-    }
-}
-
 fn line(entry: &Entry) -> String {
     let leaf = &entry.leaf;
     let who = if leaf.principal_name.is_empty() {
@@ -419,18 +410,6 @@ fn line(entry: &Entry) -> String {
         line += &format!("  {}", leaf.policies.join("; "));
     }
     line
-}
-
-/// The requested resource. Clients may request any text: if it is not a path, it is quoted, so that it cannot pass for
-/// the rest of the line or for another line.
-pub(super) fn resource(leaf: &AuditLeaf) -> String {
-    if leaf.resource.is_empty() && leaf.action == "list" {
-        "/".to_owned()
-    } else if leaf.resource.is_empty() || SecretPath::parse(&leaf.resource).is_ok() {
-        leaf.resource.clone()
-    } else {
-        format!("{:?}", leaf.resource)
-    }
 }
 
 /// All fields of an entry.
@@ -465,6 +444,7 @@ fn record(entry: &Entry) -> Record {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use symbolon_wire::v1::AuditLeaf;
 
     #[test]
     fn an_entry_is_one_line_for_people() {
@@ -535,7 +515,7 @@ mod tests {
             leaf,
         };
         let (row, below) = brief(&entry, 2_000);
-        let text = crate::output::table(&[row]);
+        let text = symbolon_cli_common::output::table(&[row]);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert!(
             text.contains("00:00:01") && text.contains("local/billing-bot"),

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use symbolon_audit::follow::Entry;
+use symbolon_audit::labels::decision;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
-
-use super::audit::decision;
 
 /// Entries of one request are at most this far apart, because of network delay and clock differences.
 const ONE_REQUEST_MS: u64 = 2_000;

@@ -6,6 +6,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::{Entry, decode};
+use symbolon_audit::scan::{Scanned, Span};
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, audit};
 use symbolon_crypto::provider::AwsLc;
 use symbolon_wire::Code;
@@ -13,12 +18,6 @@ use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
-
-use super::audit_scan::{Scanned, Span};
-use crate::failure::{Error, file, local};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::settings::Settings;
 
 /// Returns the folder for the saved log of a node.
 pub(super) fn folder(client: &Client, node: u16, settings: &Settings) -> PathBuf {

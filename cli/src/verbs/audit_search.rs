@@ -5,20 +5,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use symbolon_audit::labels::{decision, resource};
+use symbolon_audit::scan::{Archives, Scanned, Span, scan};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Output, Record, counted, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{brief as brief_time, now_ms, parse_past, time};
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
-use super::audit::{decision, resource, with_replaced};
+use super::audit::with_replaced;
 use super::audit_requests::{Request, by_request, is_lookup, what};
 use super::audit_saved;
-use super::audit_scan::{Archives, Scanned, Span, scan};
-use crate::failure::{Error, usage};
-use crate::output::{Output, Record, counted, printable, say};
-use crate::progress::while_waiting;
-use crate::session::connect_for_long;
-use crate::settings::Settings;
-use crate::times::{brief as brief_time, now_ms, parse_past, time};
 use symbolon_audit::follow::Entry;
 
 #[derive(Debug, Clone, Args)]
@@ -234,7 +235,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         settings
             .output
             .list(&by_purpose(&requests, &settings.output)?, NOTHING)?;
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     if settings.output.for_people() {
         let now_ms = now_ms()?;
@@ -244,7 +245,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         let records: Vec<Record> = requests.iter().filter_map(record).collect();
         settings.output.list(&records, NOTHING)?;
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Says that a node's older entries are archived elsewhere.
@@ -391,7 +392,7 @@ mod tests {
         let found = by_purpose(&requests, &Output::default()).unwrap();
         let found: Vec<String> = found
             .iter()
-            .map(|record| crate::output::json_line(record).unwrap())
+            .map(|record| symbolon_cli_common::output::json_line(record).unwrap())
             .collect();
         assert_eq!(found.len(), 2);
         assert!(

@@ -8,21 +8,23 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
+use symbolon_cli_common::bulk_write::{self, Item, first_of};
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::limits::BATCH_FILE_BYTES_MAX;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{now_ms, parse_lifetime, ttl_ms};
+use symbolon_cli_common::values;
 use symbolon_client::{Code, Level, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_settings::text;
 use symbolon_wire::path::Path;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-use crate::failure::{Error, file, usage};
-use crate::limits::BATCH_FILE_BYTES_MAX;
-use crate::output::Record;
-use crate::progress::while_waiting;
-use crate::session::{connect_for_long, secret_path};
-use crate::settings::Settings;
-use crate::text;
-use crate::times::{now_ms, parse_lifetime, ttl_ms};
-use crate::values;
-use crate::verbs::import::{self, Item, Letters};
+use crate::verbs::import;
+use crate::verbs::import::Letters;
 
 /// One object of the file, as `get PATH PATH -o json` prints it. Version, author and nodes are accepted and ignored.
 #[derive(Default, Deserialize)]
@@ -82,7 +84,7 @@ async fn in_folder(text: &str, folder: &Path, level: Level, settings: &Settings)
     if text.trim_start().starts_with(['{', '[']) && items.iter().any(names_paths) {
         return Err(usage("each object of a batch has its own path").next("leave out the first one"));
     }
-    import::check(&items)?;
+    bulk_write::check(&items)?;
     let now = now_ms()?;
     let write = |item: Item| {
         let options = PutOptions {
@@ -114,23 +116,9 @@ async fn write_all(writes: &[Write], settings: &Settings) -> Result<u8, Error> {
     }
     settings.output.list(&records, "nothing was written")?;
     match first_of(failures, writes.len()) {
-        None => Ok(crate::DONE),
+        None => Ok(symbolon_cli_common::failure::DONE),
         Some(error) => Err(error),
     }
-}
-
-/// Combines the failures of a batch: the first, with a line for each other one.
-pub(super) fn first_of<P: std::fmt::Display>(failures: Vec<(P, Error)>, of: usize) -> Option<Error> {
-    let failed = failures.len();
-    let mut failures = failures.into_iter();
-    let (path, mut first) = failures.next()?;
-    if of > 1 {
-        first.message = format!("{failed} of {of} failed, {path} first: {}", first.message);
-    }
-    for (path, other) in failures {
-        first = first.because(format!("{path}: {} {}", other.code, other.message));
-    }
-    Some(first)
 }
 
 pub(super) fn read(from: &FilePath) -> Result<SecretBytes, Error> {

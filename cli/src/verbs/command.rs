@@ -5,6 +5,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Subcommand;
+use symbolon_cli_common::agree;
+use symbolon_cli_common::agree::Signing;
+use symbolon_cli_common::failure::{Error, file, not_empty, usage};
+use symbolon_cli_common::output::{Record, printable, say, write_all};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, identity, roster};
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
+use symbolon_cli_common::times::{show_ms, time};
 use symbolon_client::{Client, Identity, Level, Submitted, sign_command};
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::command::ParsedCommand;
@@ -18,13 +26,6 @@ use symbolon_wire::{Code, Message};
 use super::operators::differences;
 pub(crate) use super::saving::Saving;
 use super::saving::{Delivered, deliver};
-use crate::agree::{self, Signing};
-use crate::failure::{Error, file, not_empty, usage};
-use crate::output::{Record, printable, say, write_all};
-use crate::progress::while_waiting;
-use crate::session::{connect, identity, roster};
-use crate::settings::{Readers, Settings, replace_file};
-use crate::times::{show_ms, time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -127,7 +128,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             }
         }
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 const LATER_END: &str = "make the command again with a later --expires, and --save FILE --force";
@@ -147,7 +148,7 @@ async fn still_valid(command: &ParsedCommand, settings: &Settings) -> Result<(),
     let end_ms = registration_end(command).unwrap_or(u64::MAX).min(command.expires_ms);
     // These bring back a cluster whose time stands still.
     let is_rescue = matches!(command.payload, Payload::GoOn(_) | Payload::LoseNode(_));
-    if is_rescue || crate::times::now_ms()? < end_ms {
+    if is_rescue || symbolon_cli_common::times::now_ms()? < end_ms {
         return Ok(());
     }
     // The cluster's clock decides, if it can be asked.
@@ -163,7 +164,7 @@ async fn still_valid(command: &ParsedCommand, settings: &Settings) -> Result<(),
         ),
         false => ("the registration in this command", LATER_END),
     };
-    let message = format!("{what} expired at {}", crate::times::show_ms(end_ms));
+    let message = format!("{what} expired at {}", symbolon_cli_common::times::show_ms(end_ms));
     Err(Error::new(Code::Expired, message).next(next))
 }
 
@@ -261,12 +262,12 @@ pub(crate) async fn submit_or_save(
             settings
                 .output
                 .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
-            return Ok(crate::DONE);
+            return Ok(symbolon_cli_common::failure::DONE);
         }
     };
     say(&format!("{}\n  next     {}", change.done, change.next));
     settings.output.one(&submitted(change.record, &done))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Submits a command to the log. One that lets waiting nodes go on is sent to these first.

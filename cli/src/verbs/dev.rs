@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::{Displaced, Global, Places, Settings, Variables, write_context};
 use symbolon_devcluster::limits::READY_WITHIN;
-use symbolon_devcluster::{Cluster, ClusterError, CreateError, OpenError, Paths, Spec, TokenKind, softhsm_installed};
+use symbolon_devcluster::{Cluster, Paths, Spec, TokenKind, softhsm_installed};
+use symbolon_run::child::signals::is_ignored;
 use symbolon_wire::v1;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::child::signals::is_ignored;
-use crate::failure::{Error, file, local, usage};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::session::connect;
-use crate::settings::{Displaced, Global, Places, Settings, Variables, write_context};
 use crate::verbs::status;
 
 /// The policies of a new cluster. Without any, everything would be denied, which is right except for a first try.
@@ -58,7 +58,7 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     let mut stop = stop_signals()?;
     let mut cluster = take_up(&folder, dev).await?;
     let started = while_waiting("starting the nodes", cluster.start_all(READY_WITHIN)).await;
-    started.map_err(from_cluster)?;
+    started?;
     let identity = cluster
         .paths()
         .identity(cluster.operators().first().map_or("op-1", String::as_str));
@@ -80,9 +80,9 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     ));
     let ended = watch(&mut cluster, &mut stop).await?;
     say("\nstopping");
-    cluster.stop_all().await.map_err(from_cluster)?;
+    cluster.stop_all().await?;
     match ended {
-        None => Ok(crate::DONE),
+        None => Ok(symbolon_cli_common::failure::DONE),
         Some(error) => Err(error),
     }
 }
@@ -126,7 +126,7 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
         "--fresh deletes all secrets in {}. Keys that import --move or mcp import have taken out of files have no other copy",
         folder.display()
     ));
-    match crate::agree::answer("Delete them? [y/N]")?.as_str() {
+    match symbolon_cli_common::agree::answer("Delete them? [y/N]")?.as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(usage("nothing was deleted").next("leave out --fresh; symbolon import FILE --undo puts keys back")),
     }
@@ -135,11 +135,11 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
 async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     let exists = Paths::new(folder).description().is_file();
     if exists && !dev.fresh {
-        return Cluster::open(folder).map_err(from_open);
+        return Cluster::open(folder).map_err(Error::from);
     }
     if exists {
         // This also fails while nodes of the cluster still run.
-        drop(Cluster::open(folder).map_err(from_open)?);
+        drop(Cluster::open(folder)?);
         std::fs::remove_dir_all(folder).map_err(|error| file(folder, &error))?;
     } else if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
         // A folder that the user chose may hold anything; the default one holds only the rest of a failed start.
@@ -179,7 +179,7 @@ async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
             let _ = std::fs::remove_dir(folder);
         }
     }
-    made.map_err(from_create)
+    made.map_err(Error::from)
 }
 
 /// Keeps the folder itself, which may be a symbolic link.
@@ -200,7 +200,11 @@ async fn show(cluster: &Cluster, identity: &Path, settings: &Settings) -> Result
         timeout: Some(settings.timeout),
         ..Global::default()
     };
-    let own = Settings::resolve(global, &Variables::default(), &Places::of_this_process()?)?;
+    let own = Settings::resolve(
+        global,
+        &Variables::default(),
+        &Places::new(&Variables::of_this_process())?,
+    )?;
     let client = connect(&own).await?;
     if client.policies().await?.version == 0 {
         let source = v1::PolicySource {
@@ -247,7 +251,7 @@ async fn watch(cluster: &mut Cluster, (interrupt, terminate, hangup): &mut Stop)
             Some(()) = async { hangup.as_mut()?.recv().await } => return Ok(None),
             _ = look.tick() => {
                 for node in cluster.nodes() {
-                    if let Some(status) = cluster.ended(node).map_err(from_cluster)? {
+                    if let Some(status) = cluster.ended(node)? {
                         let log = cluster.paths().log(node);
                         let last = restarted.insert(node, Instant::now());
                         // One that somebody has ended by SIGTERM has not failed.
@@ -256,43 +260,11 @@ async fn watch(cluster: &mut Cluster, (interrupt, terminate, hangup): &mut Stop)
                             return Ok(Some(error.next(format!("less {}", log.display()))));
                         }
                         say(&format!("node {node} has ended by itself ({status}); it is started again"));
-                        cluster.start(node).map_err(from_cluster)?;
+                        cluster.start(node)?;
                     }
                 }
             }
         }
-    }
-}
-
-/// Turns a text into an error: the first line is the message, the others are reasons.
-fn lines(text: &str) -> Error {
-    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-    let first = local(lines.next().unwrap_or("the local cluster failed"));
-    lines.fold(first, |error, line| error.because(line.trim()))
-}
-
-pub(crate) fn from_create(error: CreateError) -> Error {
-    match &error {
-        CreateError::Exists(folder) => {
-            usage(error.to_string()).next(format!("symbolon dev --fresh --dir {}", folder.display()))
-        }
-        _ => lines(&error.to_string()),
-    }
-}
-
-pub(crate) fn from_open(error: OpenError) -> Error {
-    match &error {
-        OpenError::LeftBehind { pid, .. } => lines(&error.to_string()).next(format!(
-            "use the `symbolon dev` that runs it, or stop it there; if there is none: kill {pid}"
-        )),
-        _ => lines(&error.to_string()),
-    }
-}
-
-pub(crate) fn from_cluster(error: ClusterError) -> Error {
-    match error {
-        ClusterError::Client(error) => error,
-        other => lines(&other.to_string()),
     }
 }
 
@@ -307,14 +279,5 @@ mod tests {
             text: POLICIES.into(),
         };
         assert_eq!(symbolon_policy::PolicySet::compile(&[source]).unwrap().len(), 2);
-    }
-
-    #[test]
-    fn an_error_of_many_lines_says_first_what_and_then_why() {
-        let error = lines("node 2 ended (exit status: 1); the end of its log:\n  a\n\n  b\n").to_string();
-        assert_eq!(
-            error,
-            "error[SY0700]: node 2 ended (exit status: 1); the end of its log:\n  because  a\n  because  b"
-        );
     }
 }

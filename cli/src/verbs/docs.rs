@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::output::{Output, Record, say, write_all, write_bytes};
 use symbolon_wire::Code;
 
-use crate::args::Arguments;
 use crate::error_advice::{advice, document, exit_text};
-use crate::failure::{Error, file, usage};
-use crate::output::{Output, Record, say, write_all, write_bytes};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon explain SY0403\n  symbolon explain --all > errors.md")]
@@ -42,17 +41,17 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
             true => write_all(&document())?,
             false => output.list(&Code::ALL.iter().map(|code| entry(*code)).collect::<Vec<_>>(), "")?,
         }
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     };
     let code = parse(text).ok_or_else(|| {
         usage(format!(
             "'{}' is no code of this version",
-            crate::output::printable(text)
+            symbolon_cli_common::output::printable(text)
         ))
         .next("symbolon explain --all")
     })?;
     output.one(&entry(code))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn entry(code: Code) -> Record {
@@ -76,19 +75,19 @@ fn parse(text: &str) -> Option<Code> {
     Code::from_number(digits.parse().ok()?)
 }
 
-pub(crate) fn completions(completions: &Completions) -> Result<u8, Error> {
+pub(crate) fn completions(completions: &Completions, mut command: clap::Command) -> Result<u8, Error> {
     let mut script = Vec::new();
-    clap_complete::generate(completions.shell, &mut Arguments::command(), "symbolon", &mut script);
+    clap_complete::generate(completions.shell, &mut command, "symbolon", &mut script);
     write_bytes(&script)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
-pub(crate) fn man(man: &Man) -> Result<u8, Error> {
+pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
     let failed = |error: std::io::Error| file(&man.folder, &error);
     std::fs::create_dir_all(&man.folder).map_err(failed)?;
-    clap_mangen::generate_to(Arguments::command(), &man.folder).map_err(failed)?;
+    clap_mangen::generate_to(command, &man.folder).map_err(failed)?;
     say(&format!("the pages are in {}", man.folder.display()));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 #[cfg(test)]

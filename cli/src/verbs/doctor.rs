@@ -5,19 +5,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, colour};
+use symbolon_cli_common::limits::{CLOCK_APART_FAIL, CLOCK_APART_WARN};
+use symbolon_cli_common::output::{Format, Record, write_all};
+use symbolon_cli_common::session;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{ms, now_ms};
 use symbolon_client::Client;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::{Code, tls};
 
-use crate::failure::{Error, colour};
-use crate::limits::{CLOCK_APART_FAIL, CLOCK_APART_WARN};
-use crate::output::{Format, Record, write_all};
-use crate::session;
-use crate::settings::Settings;
-use crate::times::{ms, now_ms};
+use crate::unknown_key::explain_unknown_key;
 use crate::verbs::status::{self, Answer};
 use crate::verbs::warnings::{audit_faults, odd_clocks};
-use crate::verbs::{forks, stranger, unseal_keys};
+use crate::verbs::{forks, unseal_keys};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon doctor\n  symbolon --context prod doctor -o json")]
@@ -99,7 +100,7 @@ pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
     Ok(if lines.worst() == Verdict::Fail {
         Exit::Failure as u8
     } else {
-        crate::DONE
+        symbolon_cli_common::failure::DONE
     })
 }
 
@@ -241,7 +242,7 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut Lines) -> Resul
         let status = match answer {
             Ok(status) => status,
             Err(error) if error.code == Code::UnknownKey => {
-                lines.fail("registration", &stranger(error, settings));
+                lines.fail("registration", &explain_unknown_key(error, settings));
                 return Ok(());
             }
             Err(_) if lost.contains(&node) => {
@@ -396,7 +397,7 @@ fn show(lines: &Lines, settings: &Settings) -> Result<(), Error> {
         format!(
             "{word}  {:13}  {}\n{next}",
             line.check,
-            crate::output::printable(&line.found)
+            symbolon_cli_common::output::printable(&line.found)
         )
     });
     write_all(&text.collect::<String>())

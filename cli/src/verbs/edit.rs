@@ -6,20 +6,19 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::now_ms;
+use symbolon_cli_common::values::read_limited;
 use symbolon_client::{Client, PutOptions};
 use symbolon_crypto::limits::VALUE_BYTES_MAX;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
-
-use crate::failure::{Error, file, local, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
-use crate::times::now_ms;
-use crate::values::read_limited;
 
 #[derive(Debug, Args)]
 #[command(
@@ -74,7 +73,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         if opened.elapsed() < std::time::Duration::from_secs(2) {
             say("  next     if your editor opens a window, make it wait until you close that: EDITOR='code --wait'");
         }
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     // The settings limit the time for requests, and an editor may be open for hours.
     let client = connect(settings).await?;
@@ -94,7 +93,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         .with("version", put.version)
         .with("log_index", put.index);
     settings.output.one(&record)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// How long a version still lives; 0: it does not expire.

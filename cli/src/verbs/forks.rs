@@ -1,10 +1,10 @@
 //! Builds of forks that a platform takes for the project itself: strangers could read the project's secrets in them.
 
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::say;
 use symbolon_logins::job::group;
 use symbolon_wire::v1;
 
-use crate::failure::{Error, usage};
-use crate::output::say;
 use crate::platforms::{Forks, PLATFORMS, Platform};
 
 /// Refuses a policy for a platform's jobs that would let in builds of forks, or warns where no claim tells them apart.

@@ -1,17 +1,15 @@
 //! `history`: the versions of a secret, the state of each, and its author.
 
 use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, list_beside, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{now_ms, time};
 use symbolon_crypto::limits::TAG_BYTES;
 use symbolon_crypto::padme::LENGTH_BYTES;
 use symbolon_wire::{Code, v1};
-
-use crate::failure::Error;
-use crate::output::Record;
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
-use crate::times::{now_ms, time};
-use crate::verbs::secrets::list_beside;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,12 +40,12 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
         .iter()
         .any(|entry| entry.key == super::import::moving::LEAKED && entry.text.parse() == Ok(found.latest))
     {
-        crate::output::say(&format!(
+        symbolon_cli_common::output::say(&format!(
             "warning: version {} counts as leaked. Get a new key, then symbolon put {path}",
             found.latest
         ));
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn line(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {

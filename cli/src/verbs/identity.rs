@@ -5,17 +5,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
+use symbolon_cli_common::{passphrase, session};
 use symbolon_client::{Identity as Key, Overwrite};
 use symbolon_crypto::sign::VerifyingKey;
+use symbolon_settings::text;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::path::SpiffeId;
-
-use crate::failure::{Error, local, usage};
-use crate::output::{Record, say};
-use crate::session;
-use crate::settings::{Readers, Settings, replace_file};
-use crate::{passphrase, text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Identity {
@@ -111,7 +110,7 @@ pub(crate) fn identity(verb: Identity, settings: &Settings) -> Result<u8, Error>
         Identity::Show => {
             let key = session::identity(settings)?;
             settings.output.one(&shown(&key))?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
     }
 }
@@ -139,14 +138,14 @@ fn protect(settings: &Settings) -> Result<u8, Error> {
         "{} opens only with this passphrase now; earlier copies of the file stay as they are",
         path.display()
     ));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let mut key = Key::generate(&new.name, &mut rand::rng()).map_err(|bad| {
         Error::new(
             Code::BadPath,
-            format!("'{}': {bad}", crate::output::printable(&new.name)),
+            format!("'{}': {bad}", symbolon_cli_common::output::printable(&new.name)),
         )
     })?;
     if let Some(principal) = principal {
@@ -172,7 +171,7 @@ fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, E
         Path::new(&public_path).display()
     ));
     settings.output.one(&shown(&key))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn shown(key: &Key) -> Record {

@@ -5,19 +5,20 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use symbolon_cli_common::agree;
+use symbolon_cli_common::agree::Signing;
+use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::output::{Record, printable, say};
+use symbolon_cli_common::session;
+use symbolon_cli_common::settings::{Readers, Settings, replace_file, write_context};
+use symbolon_cli_common::times::now_ms;
 use symbolon_client::Endpoint;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
+use symbolon_settings::text;
 use symbolon_wire::v1;
 
-use crate::agree::{self, Signing};
-use crate::failure::{Error, file, local, not_empty, usage};
 use crate::genesis::Draft;
-use crate::output::{Record, printable, say};
-use crate::session;
-use crate::settings::{Readers, Settings, replace_file, write_context};
-use crate::text;
-use crate::times::now_ms;
 use crate::verbs::command::fingerprints;
 use crate::verbs::identity::Public;
 
@@ -102,7 +103,7 @@ pub(crate) fn init(init: Init, settings: &Settings) -> Result<u8, Error> {
         Some(Step::Check { roster }) => {
             let draft = load(&roster)?;
             settings.output.one(&shown(&draft)?)?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
     }
 }
@@ -176,7 +177,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     }
     say("every operator and every node must sign it: symbolon init sign, symbolon-node sign-genesis");
     settings.output.one(&shown(&draft)?)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Refuses two spellings of one region, which would count as two independent regions.
@@ -255,7 +256,7 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
         say(&format!("the context {name} is in {}", settings.user_file.display()));
     }
     settings.output.one(&shown(&draft)?)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn load(path: &Path) -> Result<Draft, Error> {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, connect_for_long};
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_logins::keys;
 use symbolon_wire::audience;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use crate::failure::{Error, file, local, usage};
-use crate::output::{Record, counted, say};
 use crate::platforms::{Platform, kubectl};
-use crate::progress::while_waiting;
-use crate::session::{connect, connect_for_long};
-use crate::settings::Settings;
 use crate::verbs::agent::submit;
 use crate::verbs::command::Saving;
 
@@ -86,7 +86,7 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
                 .issuers;
             let records: Vec<Record> = all.iter().map(|one| listed(&client, one)).collect();
             settings.output.list(&records, "no platform is accepted")?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
         Issuer::Remove { name, saving } => {
             let client = connect(settings).await?;
@@ -243,7 +243,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Erro
         .collect();
     let named = |one: &v1::Issuer| one.set.as_ref().is_some_and(|set| set.name == name);
     all.into_iter().find(named).ok_or_else(|| {
-        let shown = crate::output::printable(name);
+        let shown = symbolon_cli_common::output::printable(name);
         let told = usage(format!("no tokens of a platform '{shown}' are accepted"));
         match names.is_empty() {
             true => told.next(format!("symbolon issuer add {shown}")),
@@ -261,7 +261,7 @@ fn listed(client: &Client, issuer: &v1::Issuer) -> Record {
         .iter()
         .map(|key| match key.id.as_str() {
             "" => "(unnamed)".to_owned(),
-            id => crate::output::printable(id),
+            id => symbolon_cli_common::output::printable(id),
         })
         .collect();
     let audiences = audiences(client, &set);

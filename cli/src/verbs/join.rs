@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Record, say, write_all};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::endpoint;
+use symbolon_cli_common::settings::{Settings, write_context};
+use symbolon_cli_common::times::{Expiry, ms, now_ms, parse_duration, parse_expiry, show_ms, time};
 use symbolon_client::{Client, Identity, Invitation, Options, Overwrite};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
@@ -13,12 +19,6 @@ use zeroize::Zeroizing;
 
 use super::agent::{check_group, submit, unnamed_groups};
 use super::command::Saving;
-use crate::failure::{Error, local, usage};
-use crate::output::{Record, say, write_all};
-use crate::progress::while_waiting;
-use crate::session::endpoint;
-use crate::settings::{Settings, write_context};
-use crate::times::{Expiry, ms, now_ms, parse_duration, parse_expiry, show_ms, time};
 
 /// Longest invitation, bytes.
 const INVITATION_BYTES_MAX: u64 = 16 * 1024;
@@ -136,7 +136,7 @@ pub(super) fn usual_file(invitation: &Invitation, settings: &Settings) -> PathBu
 /// Uses the invitation, and keeps the new identity in a file and in a context.
 pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings: &Settings) -> Result<Joined, Error> {
     let out = out.map_or_else(|| usual_file(invitation, settings), Path::to_owned);
-    let out = std::path::absolute(&out).map_err(|error| crate::failure::file(&out, &error))?;
+    let out = std::path::absolute(&out).map_err(|error| symbolon_cli_common::failure::file(&out, &error))?;
     // A machine may run this command at each boot.
     let is_own = Identity::load(&out).is_ok_and(|own| own.principal() == invitation.principal());
     if is_own && has_joined(invitation, &out, settings).await? {
@@ -148,7 +148,7 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
             .next("remove it if its identity is not needed any more; an invitation works once"));
     }
     if let Some(above) = out.parent() {
-        std::fs::create_dir_all(above).map_err(|error| crate::failure::file(above, &error))?;
+        std::fs::create_dir_all(above).map_err(|error| symbolon_cli_common::failure::file(above, &error))?;
     }
     let options = Options {
         request_timeout: settings.timeout,
@@ -215,7 +215,7 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
         .with("identity", joined.file.display().to_string())
         .with("context", name);
     settings.output.one(&record)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// The invitation, from the terminal without an echo, or from standard input: other users see arguments.

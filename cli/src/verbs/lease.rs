@@ -7,22 +7,23 @@ use futures::future::join_all;
 use symbolon_accounts::lease::{Holder, Id, Lender, New, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, Database, database, find};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::{Error, show, usage};
+use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
 use symbolon_gateway::limits::{TERM_S_MAX, TERM_S_MIN};
 use symbolon_gateway::operate::{self, Listed};
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
+use symbolon_run::lease_tls::{to_pem, unverified_warning};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
 use super::access::readers;
-use crate::agree;
-use crate::failure::{Error, local, show, usage};
-use crate::output::{Record, counted, printable, say};
-use crate::progress::while_waiting;
-use crate::session::connect_for_long;
-use crate::settings::Settings;
-use crate::times::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Leases {
@@ -91,38 +92,6 @@ enum SetRoleChoice {
     Never,
 }
 
-fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
-    let encode = |der| pem_rfc7468::encode_string("CERTIFICATE", pem_rfc7468::LineEnding::LF, der);
-    let pem: Result<String, _> = certificates.map(encode).collect();
-    pem.map_err(|error| local(format!("a CA's certificate cannot be written: {error}")))
-}
-
-/// Returns the certificates that a program on this machine should trust, as PEM.
-pub(super) fn certificates_for(verification: &Verification) -> Result<String, Error> {
-    let mut pem = verification.ca.clone().unwrap_or_default();
-    if !verification.only_ca {
-        pem += &to_pem(symbolon_http::trusted_certificates().iter().map(AsRef::as_ref))?;
-    }
-    if pem.is_empty() {
-        return Err(
-            local("this machine trusts no CA, so the database's certificate cannot be verified")
-                .next("install the package ca-certificates, or name the CA's file in SSL_CERT_FILE"),
-        );
-    }
-    Ok(pem)
-}
-
-/// Returns a warning if an earlier build has added this role, so that programs do not verify its database.
-pub(super) fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
-    (role.address.tls && role.verification.is_none()).then(|| {
-        format!(
-            "programs do not verify the certificate of the database of {name}, because an earlier version added that role. \
-             An operator fixes it with: symbolon lease add {name} --like {} --for {}s --set-role always",
-            role.like, role.for_s
-        )
-    })
-}
-
 /// Returns how programs verify a database with TLS. If this machine trusts other CAs than the system's, these are stored.
 fn verification() -> Result<Verification, Error> {
     let (trusted, system) = (
@@ -170,7 +139,7 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
         Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
         Leases::Revoke { lease } => revoke(&cluster.client, lease).await,
     }?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {

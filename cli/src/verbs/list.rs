@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::limits::{CLOCK_APART_FAIL, LOOKED_AT_ONCE};
+use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{ms, parse_past, time};
 use symbolon_client::{Client, Code};
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
-
-use crate::failure::Error;
-use crate::limits::{CLOCK_APART_FAIL, LOOKED_AT_ONCE};
-use crate::output::{Record, counted, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, connect_for_long, secret_path};
-use crate::settings::Settings;
-use crate::times::{ms, parse_past, time};
 
 #[derive(Debug, Args)]
 #[command(
@@ -72,7 +71,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
             }
         };
         settings.output.list(&records, nothing)?;
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let client = connect(settings).await?;
     let (mut entries, mut after) = (Vec::new(), list.after.clone());
@@ -102,7 +101,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
     if more {
         say(&format!("there are more: --after {after}"));
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// All versions that were written since then. The replicated state has them, so none of a secret that the caller may list
@@ -199,5 +198,5 @@ async fn fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
             "next: store each latest value again (symbolon get PATH | symbolon put PATH -), then symbolon destroy PATH --version N",
         );
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }

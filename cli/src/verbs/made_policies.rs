@@ -4,13 +4,13 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::{Readers, new_file, replace_file};
 use symbolon_policy::Source;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::policy::{compile, differences};
-use crate::failure::{Error, file, usage};
-use crate::output::say;
-use crate::settings::{Readers, new_file, replace_file};
 
 /// The policies in force, with some files added or replaced.
 pub(super) struct Made {
@@ -69,7 +69,7 @@ impl Made {
     /// Refuses to replace a file that does not begin with these words: somebody wrote it by hand.
     pub(super) fn may_write(&self, made_by: &str) -> Result<(), Error> {
         for (path, _) in self.files.iter().filter(|(path, _)| path.exists()) {
-            if !crate::text::read(path)?.starts_with(made_by) {
+            if !symbolon_settings::text::read(path)?.starts_with(made_by) {
                 let told = format!("{} was not made by this command, and stays", path.display());
                 return Err(usage(told).next("rename it, or change it and run: symbolon policy apply"));
             }

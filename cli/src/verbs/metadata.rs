@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value};
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, list_beside, secret_path};
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::{MetadataChange, v1};
 use symbolon_wire::Code;
 use symbolon_wire::limits::VERSIONS_MAX;
 use symbolon_wire::path::Path;
-
-use crate::failure::{Error, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
-use crate::verbs::secrets::list_beside;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Metadata {
@@ -98,7 +96,7 @@ async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     } else {
         settings.output.one(&whole(&path, &found))?;
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn summary(found: &v1::MetadataReply) -> String {
@@ -147,7 +145,7 @@ async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
             .with("metadata_version", done.version)
             .with("log_index", done.index),
     )?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn change(set: &Set) -> Result<MetadataChange, Error> {

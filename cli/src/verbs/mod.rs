@@ -8,12 +8,10 @@ pub(crate) mod approve;
 pub(crate) mod audit;
 mod audit_requests;
 mod audit_saved;
-mod audit_scan;
 mod audit_search;
 mod batch;
 pub(crate) mod ceremony;
 pub(crate) mod command;
-pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod docs;
 pub(crate) mod doctor;
@@ -29,7 +27,6 @@ pub(crate) mod join;
 pub(crate) mod lease;
 pub(crate) mod list;
 mod made_policies;
-pub(crate) mod mcp;
 pub(crate) mod metadata;
 pub(crate) mod node;
 mod node_checks;
@@ -42,10 +39,7 @@ mod policy_files;
 mod policy_try;
 pub(crate) mod prove;
 pub(crate) mod rotation;
-pub(crate) mod run;
-pub(crate) mod runs;
 mod saving;
-pub(crate) mod scan;
 pub(crate) mod secrets;
 pub(crate) mod status;
 mod unseal_keys;
@@ -53,22 +47,21 @@ pub(crate) mod versions;
 mod warnings;
 pub(crate) mod watch;
 
-use crate::args::Verb;
-use std::path::Path;
-
+use clap::CommandFactory;
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::settings::{Global, Settings, Variables};
 use symbolon_wire::Code;
 
+use crate::args::{Arguments, Verb};
 use crate::error_advice::advice;
-use crate::failure::{Error, local};
-use crate::session;
-use crate::settings::{Global, Settings, Variables};
+use crate::unknown_key::explain_unknown_key;
 
 /// Verbs that need neither settings nor cluster, so that a broken configuration file cannot stop them.
 pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Result<Option<u8>, Error> {
     match verb {
         Verb::Explain(explain) => docs::explain(explain, &global.output(variables)?).map(Some),
-        Verb::Completions(completions) => docs::completions(completions).map(Some),
-        Verb::Man(man) => docs::man(man).map(Some),
+        Verb::Completions(completions) => docs::completions(completions, Arguments::command()).map(Some),
+        Verb::Man(man) => docs::man(man, Arguments::command()).map(Some),
         _ => Ok(None),
     }
 }
@@ -79,7 +72,13 @@ pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
     let joins = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
     let done = online(verb, &settings).await;
     done.map_err(|error| command::keep_unknown(error, &settings))
-        .map_err(|error| if joins { error } else { stranger(error, &settings) })
+        .map_err(|error| {
+            if joins {
+                error
+            } else {
+                explain_unknown_key(error, &settings)
+            }
+        })
         .map_err(advised)
 }
 
@@ -93,41 +92,10 @@ fn advised(error: Error) -> Error {
     }
 }
 
-/// Explains why a node may not know the caller's key: nodes tell strangers little.
-pub(crate) fn stranger(error: Error, settings: &Settings) -> Error {
-    if error.code != Code::UnknownKey {
-        return error;
-    }
-    let error = match session::identity(settings) {
-        // The nodes have said what is wrong with its token.
-        Ok(identity) if identity.tokens().is_some() => return error,
-        Ok(identity) => {
-            let file = settings.identity.as_deref().unwrap_or_else(|| Path::new("?"));
-            error.because(format!(
-                "the identity in use is {}, from {}",
-                identity.name(),
-                file.display()
-            ))
-        }
-        Err(_) => error,
-    };
-    let known_causes = ["is suspended", "was removed", "has expired", "has another key now"];
-    let is_explained = |text: &String| known_causes.iter().any(|cause| text.contains(cause));
-    if error.next.is_some() && (is_explained(&error.message) || error.because.iter().any(is_explained)) {
-        return error;
-    }
-    error.next(
-        "never registered: an operator runs symbolon agent register FILE.pub\n\
-         expired or suspended: an operator runs symbolon agent change NAME --expires 90d, or symbolon agent resume NAME\n\
-         removed or rekeyed: symbolon identity new, and have that registered; ids and keys do not come back\n\
-         another cluster or file was meant: --context NAME, --identity FILE; symbolon agent list shows who is known",
-    )
-}
-
 async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Verb::Dev(dev) => dev::dev(&dev, settings).await,
-        Verb::Demo(demo) => demo::demo(&demo).await,
+        Verb::Demo(demo) => symbolon_demos::demo(&demo).await,
         Verb::Init(init) => init::init(init, settings),
         Verb::Operator(operator) => operators::operator(operator, settings).await,
         Verb::Node(verb) => node::node(&verb, settings).await,
@@ -136,7 +104,7 @@ async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Put(put) => secrets::put(&put, settings).await,
         Verb::Get(get) => secrets::get(&get, settings).await,
         Verb::Edit(edit) => edit::edit(&edit, settings).await,
-        Verb::Scan(scan) => scan::scan(&scan, settings),
+        Verb::Scan(scan) => symbolon_scan::scan(&scan, settings),
         Verb::Import(import) => import::import(&import, settings).await,
         Verb::List(list) => list::list(&list, settings).await,
         Verb::Delete(delete) => versions::delete(&delete, settings).await,
@@ -157,9 +125,9 @@ async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Approve(verb) => approve::approve(&verb, settings).await,
         Verb::Notify(verb) => notify::notify(&verb, settings).await,
         Verb::Access(access) => access::access(&access, settings).await,
-        Verb::Run(run) => run::run(&run, settings).await,
-        Verb::Mcp(mcp) => mcp::mcp(mcp, settings).await,
-        Verb::Runs(runs) => runs::runs(&runs, settings),
+        Verb::Run(run) => symbolon_run::run(&run, settings).await,
+        Verb::Mcp(mcp) => symbolon_mcp::mcp(mcp, settings).await,
+        Verb::Runs(runs) => symbolon_run::runs::runs(&runs, settings),
         Verb::Status(status) => status::status(&status, settings).await,
         Verb::Audit(audit) => audit::audit(&audit, settings).await,
         Verb::Doctor(_) => doctor::doctor(settings).await,

@@ -5,6 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::agree::Signing;
+use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::output::{Record, grouped, printable, say};
+use symbolon_cli_common::progress::{Steps, while_waiting};
+use symbolon_cli_common::session::{connect_for_long, identity};
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_client::{Client, Identity};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
@@ -15,13 +22,7 @@ use super::command::fingerprints;
 use super::node_checks::{self, CORRECT_ADDRESS, ready};
 use super::status::Answer;
 use super::{audit_saved, init, unseal_keys};
-use crate::agree::{self, Signing};
-use crate::failure::{Error, file, local, not_empty, usage};
 use crate::genesis::Draft;
-use crate::output::{Record, grouped, printable, say};
-use crate::progress::{Steps, while_waiting};
-use crate::session::{connect_for_long, identity};
-use crate::settings::{Readers, Settings, replace_file};
 
 /// How often the nodes are asked how far they are.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -197,7 +198,7 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     }
     if moved == 0 {
         say("every node is where the others look for it");
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let waiting = while_waiting("asking for the next roster", client.successor()).await?;
     let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
@@ -253,7 +254,7 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
         files.join(" ")
     ));
     say(&told.join("\n"));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Whether a roster has these nodes.
@@ -336,7 +337,7 @@ impl Change {
             "saved, nothing is changed yet; {missing} more must sign: symbolon node sign {}",
             path.display()
         ));
-        Ok(crate::DONE)
+        Ok(symbolon_cli_common::failure::DONE)
     }
 
     /// How many operators must still sign.
@@ -445,7 +446,7 @@ async fn follow(client: &Client, version: u64, settings: &Settings) -> Result<u8
     settings
         .output
         .one(&Record::new().with("roster", version).with("unproven", unproven))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// How far the change is; `None` once it is done.

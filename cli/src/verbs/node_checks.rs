@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{grouped, printable};
+use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_wire::{Code, v1};
 
 use super::status::{Answer, lost};
-use crate::failure::{Error, usage};
-use crate::output::{grouped, printable};
-use crate::progress::while_waiting;
 
 /// The feature level from which nodes can be replaced.
 const REPLACED_SINCE: u32 = 8;

@@ -1,18 +1,17 @@
 //! `node accept-roster`: trusts a cluster again that was restored from before a change of nodes.
 
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, printable, say};
+use symbolon_cli_common::session::{endpoint, roster_file, went_back};
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_wire::roster::Roster;
-
-use crate::agree;
-use crate::failure::Error;
-use crate::output::{Record, printable, say};
-use crate::session::{endpoint, roster_file, went_back};
-use crate::settings::{Readers, Settings, replace_file};
 
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
     let Some((known, shown)) = went_back(settings, &endpoint).await? else {
         say("the cluster shows no earlier roster than this machine knows: nothing to accept");
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     };
     say(&format!(
         "this machine knows {}\nthe cluster shows  {}\n\
@@ -27,7 +26,7 @@ pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> 
     settings
         .output
         .one(&Record::new().with("roster", shown.newest().version))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn describe(roster: &Roster) -> String {

@@ -12,6 +12,12 @@ use serde_json::json;
 use symbolon_audit::events::{Event, Kind, Told};
 use symbolon_audit::follow::{Cursor, Follower};
 use symbolon_audit::webhook::{Format, Undelivered, Webhook};
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
+use symbolon_cli_common::times::{now_ms, show_ms};
+use symbolon_cli_common::{agree, passphrase};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -19,13 +25,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::notify_files;
-use crate::failure::{Error, file, local, usage};
-use crate::output::{printable, say};
-use crate::session::connect_for_long;
-use crate::settings::{Readers, Settings, replace_file};
 use crate::systemd::{Sandbox, Systemd, absolute, login};
-use crate::times::{now_ms, show_ms};
-use crate::{agree, passphrase, upgrade};
+use crate::upgrade;
 
 /// Nodes wake it for news. It also looks by itself, for nodes of earlier builds.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -384,5 +385,5 @@ async fn install(
         )
         .await?;
     say(&format!("{unit} runs, and the receiver has taken a first message"));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }

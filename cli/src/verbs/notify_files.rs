@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::failure::{Error, file};
-use crate::settings::{Readers, replace_file};
+use symbolon_cli_common::failure::{Error, file};
+use symbolon_cli_common::settings::{Readers, replace_file};
 
 /// Returns where a sandboxed service has its copy of the file `progress`.
 fn sandboxed_path(state_folder: &Path, progress: &Path) -> PathBuf {

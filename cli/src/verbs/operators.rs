@@ -5,6 +5,13 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::limits::WOKEN_WITHIN;
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -15,13 +22,6 @@ use super::command::{Saving, SignedChange, submit_or_save};
 use super::identity::{New, Public, new_operator};
 use super::status::{Answer, lost};
 use super::unseal_keys;
-use crate::agree;
-use crate::failure::{Error, usage};
-use crate::limits::WOKEN_WITHIN;
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::connect;
-use crate::settings::Settings;
 
 /// The feature level from which nodes compare [`last_reading`].
 const LOST_SINCE: u32 = 7;
@@ -153,7 +153,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             if settings.output.for_people() {
                 say(&summary(&now));
             }
-            return Ok(crate::DONE);
+            return Ok(symbolon_cli_common::failure::DONE);
         }
         Operator::Add { public, counts, saving } => {
             let new = entry(&Public::load(public)?);
@@ -364,7 +364,7 @@ fn entry(public: &Public) -> roster::Operator {
 fn place(operators: &Operators, name: &str) -> Result<usize, Error> {
     let found = operators.list.iter().position(|operator| operator.name == name);
     found.ok_or_else(|| {
-        let shown = crate::output::printable(name);
+        let shown = symbolon_cli_common::output::printable(name);
         usage(format!("{shown} is no operator")).next("symbolon operator list")
     })
 }

@@ -4,18 +4,18 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
 use symbolon_policy::{Action, Effect, PolicySet, Principal, PrincipalKind, Source};
 use symbolon_wire::Code;
 use symbolon_wire::path::{Path, SpiffeId};
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::policy_files::collect;
-use crate::agree;
-use crate::failure::Error;
-use crate::output::{Record, changes, counted, printable, say, write_all};
-use crate::progress::while_waiting;
-use crate::session::connect;
-use crate::settings::Settings;
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +70,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             settings
                 .output
                 .list(&listed(&set), "no policy: everything would be denied")?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
         Policy::Apply(apply) => {
             let sources = sources(&apply.paths)?;
@@ -91,7 +91,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 }
             }
             if apply.dry_run {
-                return Ok(crate::DONE);
+                return Ok(symbolon_cli_common::failure::DONE);
             }
             let files: Vec<String> = sources.iter().map(|source| source.name.clone()).collect();
             let version = current.version.saturating_add(1);
@@ -123,7 +123,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 for source in &current.sources {
                     write_all(&format!("// {}\n{}\n", source.name, source.text.trim_end()))?;
                 }
-                return Ok(crate::DONE);
+                return Ok(symbolon_cli_common::failure::DONE);
             }
             let set = in_force(&current)?;
             say(&format!(
@@ -132,7 +132,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 hex::encode(&current.hash)
             ));
             settings.output.list(&listed(&set), "no policy: everything is denied")?;
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
     }
 }

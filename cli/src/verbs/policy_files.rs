@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Component, Path, PathBuf};
 
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::output::printable;
 use symbolon_policy::Source;
+use symbolon_settings::text;
 use symbolon_wire::Code;
 use symbolon_wire::limits::{POLICY_BYTES_MAX, POLICY_SOURCES_MAX};
-
-use crate::failure::{Error, file, usage};
-use crate::output::printable;
-use crate::text;
 
 /// The extension of policy files, in upper or lower case.
 const EXTENSION: &str = "cedar";

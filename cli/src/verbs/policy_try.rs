@@ -4,17 +4,17 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, printable, write_all};
+use symbolon_cli_common::session::secret_path;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::now_ms;
 use symbolon_policy::{Action, Approving, Context, Local, Principal, PrincipalKind, Request, Resource, Rights};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::rights::MISSING_MAX;
 
 use super::access::{TENANT, action};
 use super::policy::{compile, sources};
-use crate::failure::Error;
-use crate::output::{Record, printable, write_all};
-use crate::session::secret_path;
-use crate::settings::Settings;
-use crate::times::now_ms;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -77,7 +77,7 @@ fn moment(text: &str) -> Result<u64, String> {
             .ok()?
             .duration_since(std::time::UNIX_EPOCH)
             .ok()?;
-        Some(day_ms + crate::times::ms(since))
+        Some(day_ms + symbolon_cli_common::times::ms(since))
     };
     forms
         .iter()
@@ -167,7 +167,7 @@ pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
         let lines = String::from_iter(risks.chain(why).map(|line| format!("  {}\n", printable(&line))));
         write_all(&format!("{verdict}{flagged}{risk}\n{lines}"))?;
         if exit == Exit::Denied && asked.id.is_none() && set.names().any(|name| name.id == asked.name) {
-            crate::output::say(
+            symbolon_cli_common::output::say(
                 "note: policies of symbolon allow also ask for the agent's id: add --id, from symbolon agent list",
             );
         }

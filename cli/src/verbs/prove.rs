@@ -4,21 +4,20 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Args;
+use symbolon_audit::labels::decision;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::limits::{PROOF_FILE_BYTES_MAX, PROVEN_WITHIN};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, endpoint};
+use symbolon_cli_common::settings::{Readers, Settings, new_file};
+use symbolon_cli_common::times::time;
 use symbolon_client::audit::{
     self, PROOF_FORMAT, Proof, ProofFile, Proven, RECEIPT_FORMAT, ReceiptFile, SignedReply, Wanted,
 };
 use symbolon_client::{Client, Opened};
 use symbolon_crypto::Hash;
 use symbolon_wire::Code;
-
-use crate::failure::{Error, file, local, usage};
-use crate::limits::{PROOF_FILE_BYTES_MAX, PROVEN_WITHIN};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect_for_long, endpoint};
-use crate::settings::{Readers, Settings, new_file};
-use crate::times::time;
-use crate::verbs::audit::decision;
 
 #[derive(Debug, Args)]
 pub(crate) struct Prove {
@@ -80,11 +79,11 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             // A broken log outweighs an unreachable node: its error is shown last, and gives the exit code.
             Err(error) => match worst.take() {
                 Some(worse) if worse.code == Code::AuditBroken => {
-                    crate::failure::show(&error);
+                    symbolon_cli_common::failure::show(&error);
                     worst = Some(worse);
                 }
                 before => {
-                    before.iter().for_each(crate::failure::show);
+                    before.iter().for_each(symbolon_cli_common::failure::show);
                     worst = Some(error);
                 }
             },
@@ -102,7 +101,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             if prove.to.is_none() {
                 say("--to FILE keeps the proof; to verify it, the genesis hash is enough");
             }
-            Ok(crate::DONE)
+            Ok(symbolon_cli_common::failure::DONE)
         }
     }
 }
@@ -143,7 +142,7 @@ pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<
     })?;
     let records: Vec<Record> = proven.iter().map(record).collect();
     settings.output.list(&records, "nothing was proven")?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 fn read(path: &Path) -> Result<String, Error> {
@@ -216,7 +215,7 @@ fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error>
             Error::new(Code::WrongCluster, format!("{} is of another cluster", path.display()))
                 .because(format!(
                     "its genesis is {}, that in use {pinned}",
-                    crate::output::printable(&kept.genesis)
+                    symbolon_cli_common::output::printable(&kept.genesis)
                 ))
                 .next("--context NAME, or --endpoint"),
         );

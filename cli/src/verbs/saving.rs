@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::limits::{COLLECT_WITHIN, EXPIRY_SPARE};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::{Readers, new_file, replace_file};
+use symbolon_cli_common::times::{ms, parse_duration};
 use symbolon_client::{Client, Options, Submitted};
 use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::{Code, Message};
 
 use super::command::{COLLECT, send};
-use crate::failure::{Error, local, usage};
-use crate::limits::{COLLECT_WITHIN, EXPIRY_SPARE};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::settings::{Readers, new_file, replace_file};
-use crate::times::{ms, parse_duration};
 
 /// How a change that operators sign leaves this machine.
 #[derive(Debug, clap::Args)]

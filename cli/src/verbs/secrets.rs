@@ -10,29 +10,31 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
+use symbolon_cli_common::bulk_write::first_of;
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::names::variable;
+use symbolon_cli_common::output::{Record, say, write_bytes};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{list_beside, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{parse_lifetime, ttl_ms};
+use symbolon_cli_common::values;
+use symbolon_cli_common::values::Source;
+use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::{Level, Opened, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_policy::is_deceptive;
 use symbolon_proxy::forms::is_everyday;
+use symbolon_run::bindings::of_folder;
+use symbolon_run::masking::secrets_in;
+use symbolon_settings::text;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
-use super::run::bindings::of_folder;
-use super::run::masking::secrets_in;
-use crate::dotenv;
-use crate::failure::{Error, file, local, usage};
 use crate::github;
-use crate::names::variable;
-use crate::output::{Record, say, write_bytes};
-use crate::progress::while_waiting;
-use crate::session::secret_path;
-use crate::settings::Settings;
-use crate::text;
-use crate::times::{parse_lifetime, ttl_ms};
-use crate::values::{self, Source};
 use crate::verbs::{batch, prove};
-use crate::waiting::Waiting;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon put prod/stripe/key @key.txt\n  \
@@ -99,7 +101,7 @@ impl Wait {
             "verified" => Self::Level(Level::Verified),
             "full" => Self::Level(Level::Full),
             time => Self::Approval(
-                crate::times::parse_duration(time)
+                symbolon_cli_common::times::parse_duration(time)
                     .map_err(|_| "write committed, verified, full, or a time such as 10m")?,
             ),
         })
@@ -168,7 +170,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
             .with("log_index", done.index)
             .with("record_hash", hex::encode(done.record_hash)),
     )?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Parses the path of a write. Errors do not quote invalid parts: some users write `put path=value` or `put value`.
@@ -310,10 +312,10 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
         let written = create.and_then(|mut new| new.write_all(opened.value.expose()).and_then(|()| new.sync_all()));
         written.map_err(|error| file(out, &error))?;
         say(&format!("version {} of {path} is in {}", opened.version, out.display()));
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     write_value(&opened, path.as_str(), settings)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Values as a `.env` file: all or none.
@@ -399,11 +401,11 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
         };
         lines.push(line);
     }
-    if let Some(error) = batch::first_of(failures, secrets.len()) {
+    if let Some(error) = first_of(failures, secrets.len()) {
         return Err(error);
     }
     lines.iter().try_for_each(|line| write_bytes(line.as_bytes()))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// The texts in JSON that are no everyday words: programs read them one by one.
@@ -457,8 +459,11 @@ async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
             Err(error) => failures.push((path, nothing_there(error, path))),
         }
     }
-    match batch::first_of(failures, paths.len()) {
-        None => settings.output.list(&records, "").map(|()| crate::DONE),
+    match first_of(failures, paths.len()) {
+        None => settings
+            .output
+            .list(&records, "")
+            .map(|()| symbolon_cli_common::failure::DONE),
         Some(error) => Err(error),
     }
 }
@@ -479,15 +484,6 @@ pub(super) fn nothing_there(error: Error, path: &Path) -> Error {
         "{list}\n\
          symbolon history {path}   (if it is listed: which versions are deleted or expired)"
     ))
-}
-
-pub(super) fn list_beside(path: &Path) -> String {
-    let (folder, _) = path.split();
-    let verb = format!("symbolon list {folder}");
-    format!(
-        "{}   (what is beside it; a folder is listed by its own name)",
-        verb.trim_end()
-    )
 }
 
 /// Writes the bare value for people and pipes; an object for programs that ask for one.

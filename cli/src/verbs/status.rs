@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::connect;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{now_ms, time};
 use symbolon_client::{Client, Code};
 use symbolon_gateway::overdue::{Overdue, restored_ms};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::v1::StatusReply;
 
-use crate::failure::Error;
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::connect;
-use crate::settings::Settings;
-use crate::times::{now_ms, time};
 use crate::verbs::unseal_keys;
 use crate::verbs::warnings::warnings;
 
@@ -50,14 +50,17 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     match Overdue::read(&client).await {
         Ok(overdue) => {
             for warning in overdue.warnings(client.now_ms(), restored_ms(&answers)) {
-                say(&format!("warning: {}", crate::output::printable(&warning)));
+                say(&format!(
+                    "warning: {}",
+                    symbolon_cli_common::output::printable(&warning)
+                ));
             }
         }
         // Rotations are not the business of everybody who may see the nodes.
         Err(error) if error.code == Code::Denied => {}
         Err(error) => say(&format!("warning: whether passwords are overdue: {}", error.message)),
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Prints the table and the warnings; returns how many nodes serve.
@@ -224,7 +227,7 @@ mod tests {
             .iter()
             .map(|answer| brief(record(answer, false)))
             .collect();
-        let text = crate::output::table(&rows);
+        let text = symbolon_cli_common::output::table(&rows);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert!(text.contains("X25519MLKEM768"), "{text}");
     }

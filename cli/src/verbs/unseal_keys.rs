@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::say;
 use symbolon_client::Client;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
 use super::status::Answer;
-use crate::failure::Error;
-use crate::output::say;
 
 /// Builds report their unseal keys from this feature level on. Of an earlier build nothing is known.
 const REPORTED_SINCE: u32 = 9;

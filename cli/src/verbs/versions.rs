@@ -1,10 +1,11 @@
 //! Versions of a secret: `delete` hides them, `undelete` shows them again, `destroy` destroys them for good.
 
-use crate::failure::{local, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
+use symbolon_cli_common::failure::{local, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, secret_path};
+use symbolon_cli_common::settings::Settings;
+
 use crate::verbs::secrets::nothing_there;
 use clap::{ArgGroup, Args};
 use std::io::{BufRead, IsTerminal, Write};
@@ -71,7 +72,7 @@ pub(crate) struct Destroy {
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     purpose: String,
     #[command(flatten)]
-    waiting: crate::waiting::Waiting,
+    waiting: symbolon_cli_common::waiting::Waiting,
 }
 
 pub(crate) async fn delete(delete: &Delete, settings: &Settings) -> Result<u8, Error> {
@@ -127,7 +128,7 @@ fn told(done: Result<Submitted, Error>, path: &Path, what: &str, settings: &Sett
             .with("path", path.to_string())
             .with("log_index", done.index),
     )?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Asks on a terminal; elsewhere `--yes` is needed.

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_cli_common::limits::{CLOCK_APART_FAIL, LAG_WARN};
+use symbolon_cli_common::output::grouped;
+use symbolon_cli_common::times::{brief, ms};
 use symbolon_client::Code;
 use symbolon_wire::frame::NO_ROOM;
 use symbolon_wire::v1::StatusReply;
 
 use super::status::{Answer, lost};
-use crate::limits::{CLOCK_APART_FAIL, LAG_WARN};
-use crate::output::grouped;
-use crate::times::{brief, ms};
 
 type Known<'a> = (u16, &'a StatusReply);
 
@@ -278,7 +278,7 @@ fn fragments(node: u16, status: &StatusReply) -> Vec<String> {
 pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     let mut faults = Vec::new();
     if !status.audit_fault.is_empty() {
-        let what = crate::output::printable(&status.audit_fault);
+        let what = symbolon_cli_common::output::printable(&status.audit_fault);
         faults.push(format!("the audit log of node {node} does not verify: {what}"));
     }
     for forked in &status.audit_forks {
@@ -352,7 +352,7 @@ fn histories(known: &[Known<'_>]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::Error;
+    use symbolon_cli_common::failure::Error;
 
     const NOW_MS: u64 = 1_800_000_000_000;
     const HOUR_MS: u64 = 3_600_000;

@@ -5,14 +5,13 @@ use std::process::Stdio;
 
 use clap::Args;
 use serde_json::Value;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Format, Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
 use symbolon_wire::Code;
-
-use crate::failure::{Error, local, usage};
-use crate::output::{Format, Record, say};
-use crate::progress::while_waiting;
-use crate::session::{connect_for_long, secret_path};
-use crate::settings::Settings;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,7 +41,9 @@ pub(crate) struct Watch {
 
 pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Error> {
     if settings.output.format == Format::Yaml {
-        return Err(crate::failure::usage("a watch has no end, and so is no YAML document").next("-o json"));
+        return Err(
+            symbolon_cli_common::failure::usage("a watch has no end, and so is no YAML document").next("-o json"),
+        );
     }
     let mut path = target(&watch.path)?;
     let mut interrupted = interrupts()?;
@@ -69,7 +70,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     if let Some(position) = position {
         say(&format!("ended; to go on: symbolon watch {path} --after {position}"));
     }
-    ended.map(|_| crate::DONE)
+    ended.map(|_| symbolon_cli_common::failure::DONE)
 }
 
 /// Refuses a position that the log has not reached: nothing would be reported until then.

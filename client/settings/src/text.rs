@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
+use symbolon_client::Error;
 use zeroize::Zeroizing;
 
-use crate::failure::{Error, file, local, usage};
+use crate::errors::{file, local, usage};
 
 const UTF8: &[u8] = &[0xef, 0xbb, 0xbf];
 const LITTLE: &[u8] = &[0xff, 0xfe];
 const BIG: &[u8] = &[0xfe, 0xff];
 
 /// Reads a file of text.
-pub(crate) fn read(path: &Path) -> Result<String, Error> {
+pub fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     decode(&bytes)
         .map(|text| text.as_str().to_owned())
@@ -19,7 +20,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Error> {
 }
 
 /// Fails if lines end with a carriage return alone. They would be read as one line, which may be a comment.
-pub(crate) fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
+pub fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
     if text.matches('\r').count() > text.matches("\r\n").count() {
         return Err(
             usage(format!("lines of {} end with a carriage return alone", path.display()))
@@ -30,17 +31,17 @@ pub(crate) fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
 }
 
 /// The error for a file that is not text.
-pub(crate) fn no_text(path: &Path) -> Error {
+pub fn no_text(path: &Path) -> Error {
     local(format!("{} is no text in UTF-8 or UTF-16", path.display())).next("save it as UTF-8")
 }
 
 /// Whether the bytes begin with a byte-order mark, as Windows editors write it.
-pub(crate) fn has_mark(bytes: &[u8]) -> bool {
+pub fn has_mark(bytes: &[u8]) -> bool {
     [UTF8, LITTLE, BIG].iter().any(|mark| bytes.starts_with(mark))
 }
 
 /// The text, without its byte-order mark. It may hold a value, so it is wiped.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
+pub fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
     let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2);
         let whole = units.remainder().is_empty();
@@ -60,7 +61,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
 }
 
 /// A text with the encoding and the byte-order mark that these bytes have.
-pub(crate) fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
+pub fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
     let units = || [0xfeff].into_iter().chain(text.encode_utf16());
     Zeroizing::new(
         match [UTF8, LITTLE, BIG].into_iter().find(|mark| bytes.starts_with(mark)) {
@@ -72,7 +73,7 @@ pub(crate) fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
 }
 
 /// A word as shells read it back.
-pub(crate) fn shell_word(word: &str) -> String {
+pub fn shell_word(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@=,+%".contains(&byte);
     match !word.is_empty() && word.bytes().all(is_plain) {
         true => word.to_owned(),
@@ -81,7 +82,7 @@ pub(crate) fn shell_word(word: &str) -> String {
 }
 
 /// Words as a command line, for copying.
-pub(crate) fn shell_words(words: &[String]) -> String {
+pub fn shell_words(words: &[String]) -> String {
     let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
     words.join(" ")
 }

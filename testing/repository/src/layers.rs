@@ -17,6 +17,11 @@ const LAYERS: &[&str] = &[
     "testing/linearizability",
     "testing/fault-injection",
     "cli",
+    "cli/demos",
+    "cli/mcp",
+    "cli/run",
+    "cli/scan",
+    "cli/common",
     "cli/audit",
     "cli/devcluster",
     "cli/proxy",
@@ -27,6 +32,7 @@ const LAYERS: &[&str] = &[
     "node/custody",
     "node/state",
     "node/store",
+    "client/settings",
     "client",
     "protocol/logins",
     "protocol/policy",
@@ -52,6 +58,7 @@ const SERVER_SIDE: [&str; 2] = ["node", "consensus"];
 /// Crates that must not depend on another at any depth, and why.
 const KEPT_OUT: &[(&str, &str, &str)] = &[
     ("symbolon-client", "cedar-policy", "only nodes evaluate policies"),
+    ("symbolon-settings", "clap", "libraries use it too"),
     ("symbolon-consensus", "cedar-policy", "consensus agrees on opaque bytes"),
     ("symbolon-store", "cedar-policy", "the store decides nothing"),
     ("symbolon-store", "symbolon-wire", "the store holds opaque bytes"),

@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use nix::errno::Errno;
+use symbolon_cli_common::limits::{PIPE_BYTES, QUIET};
 use symbolon_proxy::mask::{Mask, Masked};
 
 use super::ready::ready;
-use crate::limits::{PIPE_BYTES, QUIET};
 
 /// What became of a stream.
 pub(super) struct Copied {

@@ -12,10 +12,10 @@ use nix::sys::signal::{SigSet, Signal, kill, killpg, raise};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgrp, setsid, tcsetpgrp};
 use signal_hook::iterator::Signals;
+use symbolon_cli_common::failure::{Error, local};
 
 use super::signals::wanted;
 use super::{code_of_signal, not_started};
-use crate::failure::{Error, local};
 
 /// First argument that makes this program a leader.
 pub(super) const WORD: &str = "__lead";

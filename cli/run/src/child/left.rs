@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
 
 /// The processes below one, each with the time of its start: the system may give its number to another one.
-pub(crate) struct Below(BTreeMap<i32, String>);
+pub struct Below(BTreeMap<i32, String>);
 
 impl Below {
     /// Below this program.
@@ -19,7 +19,8 @@ impl Below {
         Self::of(getpid().as_raw())
     }
 
-    pub(crate) fn of(parent: i32) -> Self {
+    /// Lists the descendants of this process.
+    pub fn of(parent: i32) -> Self {
         let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let all: Vec<(i32, i32, String)> = all
             .filter_map(|entry| {
@@ -53,7 +54,7 @@ impl Below {
     }
 
     /// Ends them, within this time by force.
-    pub(crate) async fn end(&self, within: Duration) {
+    pub async fn end(&self, within: Duration) {
         let until = Instant::now() + within;
         let mut left = self.tell(Some(Signal::SIGTERM));
         while left && Instant::now() < until {

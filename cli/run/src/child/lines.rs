@@ -11,11 +11,10 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
-use crate::limits::MESSAGE_BYTES_MAX;
+use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 
 /// Decides about lines.
-pub(crate) trait Between: Send + Sync {
+pub trait Between: Send + Sync {
     /// The answer to a line that the command does not get, or `None` if it gets the line. A line that is too long is `None`.
     fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
 

@@ -5,8 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
 use nix::sys::termios::{LocalFlags, tcgetattr};
-
-use crate::output::say;
+use symbolon_cli_common::output::say;
 
 static BESIDE: Mutex<Beside> = Mutex::new(Beside {
     terminal: None,
@@ -20,7 +19,7 @@ struct Beside {
 }
 
 /// Shows a message now, or when the command has ended.
-pub(crate) fn tell(text: &str) {
+pub fn tell(text: &str) {
     let mut beside = BESIDE.lock().unwrap_or_else(PoisonError::into_inner);
     let settings = beside.terminal.as_ref().and_then(|terminal| tcgetattr(terminal).ok());
     // A program that reads each key draws the screen itself.

@@ -7,17 +7,16 @@
 //! | our terminal | its own terminal behind ours ([`terminal`]), and a process that manages it ([`leader`]) |
 //! | anything else | pipes |
 //!
-//! [`apart`] can keep it from the files and memory of this program.
+//! [`sandbox`] can keep it from the files and memory of this program.
 
-pub(crate) mod apart;
 mod copy;
 mod group;
 mod leader;
-pub(crate) mod left;
-pub(crate) mod lines;
+pub mod left;
+pub mod lines;
 mod messages;
 mod ready;
-pub(crate) mod signals;
+pub mod signals;
 mod terminal;
 
 use std::ffi::{OsStr, OsString};
@@ -32,16 +31,17 @@ use std::thread::{self, JoinHandle};
 use nix::sys::signal::{Signal, kill, raise};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::output::say;
 use symbolon_proxy::mask::Masked;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::failure::{Error, local};
-use crate::output::say;
-use apart::Apart;
+use crate::sandbox;
+use crate::sandbox::Apart;
 use copy::Copied;
 use group::Group;
 use lines::{Between, Lines};
-pub(crate) use messages::tell;
+pub use messages::tell;
 use signals::Arrived;
 use terminal::Terminal;
 
@@ -50,22 +50,22 @@ const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
 
 /// Path of this program; it works even where the program's file is hidden.
-pub(crate) const OURSELVES: &str = "/proc/self/exe";
+pub const OURSELVES: &str = "/proc/self/exe";
 
 /// Runs the internal verbs with which this program starts itself for a command; users never type them.
-pub(crate) fn helper(words: &[OsString]) -> Option<Result<u8, Error>> {
+pub fn helper(words: &[OsString]) -> Option<Result<u8, Error>> {
     let [_, word, rest @ ..] = words else { return None };
     match word.to_str()? {
         leader::WORD => Some(leader::lead(rest)),
-        apart::WORD => Some(apart::launch(rest)),
-        apart::MAP_WORD => Some(apart::map(rest)),
-        apart::SOCKETS_WORD => Some(apart::make_sockets(rest)),
+        sandbox::WORD => Some(sandbox::launch(rest)),
+        sandbox::MAP_WORD => Some(sandbox::map(rest)),
+        sandbox::SOCKETS_WORD => Some(sandbox::make_sockets(rest)),
         _ => None,
     }
 }
 
 /// Reports why a command did not start; returns the exit code that shells give.
-fn not_started(program: &OsStr, error: &io::Error) -> u8 {
+pub(crate) fn not_started(program: &OsStr, error: &io::Error) -> u8 {
     say(&format!("{}: {error}", program.to_string_lossy()));
     if error.kind() == io::ErrorKind::NotFound {
         NOT_FOUND
@@ -83,7 +83,7 @@ fn code_of_signal(signal: Signal) -> u8 {
 static HAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Ends this process as Ctrl-C has ended the command, if it has: scripts go on after a mere exit code.
-pub(crate) fn end_as_interrupted(code: u8) {
+pub fn end_as_interrupted(code: u8) {
     if code == 128 + Signal::SIGINT as u8 && HAS_INTERRUPTED.load(Ordering::Relaxed) {
         // If this fails, the exit code says the same.
         let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);

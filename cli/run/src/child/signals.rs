@@ -2,7 +2,6 @@
 
 use std::io;
 use std::os::raw::c_int;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use nix::sys::signal::Signal;
@@ -29,17 +28,10 @@ pub(crate) struct Arrived {
     pub(super) to_all: bool,
 }
 
-static WATCHED: AtomicBool = AtomicBool::new(false);
-
-/// Whether a command runs, and decides what Ctrl-C means.
-pub(crate) fn are_watched() -> bool {
-    WATCHED.load(Ordering::Relaxed)
-}
-
 /// Reports these signals and the forwarded ones, from now on.
 pub(crate) fn watch(others: &[Signal]) -> io::Result<UnboundedReceiver<Arrived>> {
     let mut signals = SignalsInfo::<WithOrigin>::new(wanted(others))?;
-    WATCHED.store(true, Ordering::Relaxed);
+    symbolon_cli_common::interrupt::start_forwarding();
     let (tell, told) = unbounded_channel();
     thread::spawn(move || {
         for origin in &mut signals {
@@ -64,7 +56,7 @@ pub(super) fn wanted(others: &[Signal]) -> Vec<c_int> {
 }
 
 /// Whether this process ignores a signal.
-pub(crate) fn is_ignored(signal: Signal) -> bool {
+pub fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

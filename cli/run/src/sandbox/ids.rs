@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getegid, geteuid};
+use symbolon_cli_common::failure::{Error, local, usage};
 
 use crate::child::OURSELVES;
-use crate::failure::{Error, local, usage};
 
 /// First argument that makes this program write the id maps of a new namespace.
-pub(in crate::child) const MAP_WORD: &str = "__map";
+pub(crate) const MAP_WORD: &str = "__map";
 
 /// Enters a new user namespace, a new mount namespace, and the `others`.
 pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
@@ -53,7 +53,7 @@ fn to_itself(map: &str) -> String {
 }
 
 /// Writes the id maps of a process that has entered its new namespace.
-pub(in crate::child) fn map(words: &[OsString]) -> Result<u8, Error> {
+pub(crate) fn map(words: &[OsString]) -> Result<u8, Error> {
     let [process, users, groups] = words else {
         return Err(usage("this verb is for symbolon run"));
     };
@@ -68,7 +68,7 @@ pub(in crate::child) fn map(words: &[OsString]) -> Result<u8, Error> {
         fs::write(of_process.join("gid_map"), groups.as_encoded_bytes())
     };
     write().map_err(|error: io::Error| local(format!("the ids of a new user namespace: {error}")))?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 #[cfg(test)]

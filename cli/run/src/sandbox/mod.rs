@@ -23,16 +23,16 @@ use std::process::Command;
 
 use nix::sched::CloneFlags;
 use serde::{Deserialize, Serialize};
+use symbolon_cli_common::failure::{Error, local, usage};
 
-use super::{OURSELVES, not_started};
-use crate::failure::{Error, local, usage};
+use crate::child::{OURSELVES, not_started};
 
-pub(super) use ids::{MAP_WORD, map};
+pub(crate) use ids::{MAP_WORD, map};
 pub(crate) use network::{Doors, Ports, Sockets};
-pub(super) use network::{SOCKETS_WORD, make_sockets};
+pub(crate) use network::{SOCKETS_WORD, make_sockets};
 
 /// First argument that makes this program a launcher.
-pub(super) const WORD: &str = "__apart";
+pub(crate) const WORD: &str = "__apart";
 
 /// How a command is isolated.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub(crate) struct Network {
 
 impl Apart {
     /// The arguments that start a command in this isolation.
-    pub(super) fn words(&self) -> Result<[OsString; 3], Error> {
+    pub(crate) fn words(&self) -> Result<[OsString; 3], Error> {
         let text = serde_json::to_string(self).map_err(|error| local(format!("the paths to hide: {error}")))?;
         Ok([OURSELVES.into(), WORD.into(), text.into()])
     }
@@ -104,7 +104,7 @@ impl Apart {
 }
 
 /// Replaces this process by the command; returns only if that fails.
-pub(super) fn launch(words: &[OsString]) -> Result<u8, Error> {
+pub(crate) fn launch(words: &[OsString]) -> Result<u8, Error> {
     let not_ours = || usage("this verb is for symbolon run");
     let [apart, program, arguments @ ..] = words else {
         return Err(not_ours());

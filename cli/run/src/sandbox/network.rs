@@ -12,13 +12,13 @@ use std::process::{Command, Stdio};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, send, socket_with};
 use serde::{Deserialize, Serialize};
+use symbolon_cli_common::failure::{Error, local};
 
 use super::sockets;
 use crate::child::OURSELVES;
-use crate::failure::{Error, local};
 
 /// First argument that makes this program create sockets.
-pub(in crate::child) const SOCKETS_WORD: &str = "__sockets";
+pub(crate) const SOCKETS_WORD: &str = "__sockets";
 
 /// The loopback device, the first of each network.
 const LOOPBACK: u32 = 1;
@@ -112,7 +112,7 @@ pub(super) fn open(ports: &Ports, doors: &Path) -> io::Result<()> {
 
 /// Creates a socket for each request on standard input. The process is detached from its parent, because the command
 /// must not find a child that it did not start.
-pub(in crate::child) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
+pub(crate) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
     let failed = |error: io::Error| local(format!("sockets of the command's network: {error}"));
     if !words.is_empty() {
         let mut helper = Command::new(OURSELVES);
@@ -122,7 +122,7 @@ pub(in crate::child) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
             .stderr(Stdio::null())
             .spawn()
             .map_err(failed)?;
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let asking = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?;
     let mut asking = UnixStream::from(asking);
@@ -131,7 +131,7 @@ pub(in crate::child) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
         let socket = socket.map_err(|error| failed(error.into()))?;
         sockets::send(&asking, &[socket.as_fd()]).map_err(failed)?;
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Sends a message and checks the kernel's answer.

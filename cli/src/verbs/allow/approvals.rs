@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_cli_common::failure::Error;
 use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Resource};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
 use super::scope::Scope;
-use crate::failure::Error;
 use crate::verbs::access::{TENANT, rules};
 
 /// A new policy, and the active policies.

@@ -8,9 +8,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{Expiry, parse_expiry, show_ms, time};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_logins::job::group;
+use symbolon_settings::text::shell_words;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
@@ -19,14 +26,7 @@ use super::agent::find;
 use super::forks;
 use super::issuer;
 use super::made_policies::Made;
-use crate::failure::{Error, usage};
-use crate::output::{Record, say};
 use crate::platforms::{COMMON_PLACES, Platform, Whom, whom};
-use crate::progress::while_waiting;
-use crate::session::{connect, secret_path};
-use crate::settings::Settings;
-use crate::text::shell_words;
-use crate::times::{Expiry, parse_expiry, show_ms, time};
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
 use crate::verbs::policy::in_force;
 use approvals::Review;
@@ -128,10 +128,13 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let made = Made::new(&allow.policies, current, vec![(name, text)])?;
     say(&made.differences());
     for warning in warnings {
-        say(&format!("warning: {}", crate::output::printable(&warning)));
+        say(&format!(
+            "warning: {}",
+            symbolon_cli_common::output::printable(&warning)
+        ));
     }
     if allow.dry_run {
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     made.may_write(MADE_BY)?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;
@@ -247,7 +250,7 @@ impl Allow {
             words.push("--also-by-outsiders".to_owned());
         }
         words.extend(["--expires".to_owned(), self.expires.to_string()]);
-        crate::output::printable(&shell_words(&words))
+        symbolon_cli_common::output::printable(&shell_words(&words))
     }
 
     /// `github-acme-shop-1f0c9a3e.cedar`: the same whenever the command differs only in its expiry, so that the new policy
@@ -275,7 +278,7 @@ fn quoted(text: &str) -> Result<String, Error> {
     match text.chars().any(|c| c.is_control() || matches!(c, '"' | '\\')) {
         true => Err(usage(format!(
             "{} cannot stand in a policy",
-            crate::output::printable(text)
+            symbolon_cli_common::output::printable(text)
         ))),
         false => Ok(format!("\"{text}\"")),
     }
@@ -347,7 +350,7 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
     let until = until(expires_ms);
     let ends = [format!("context.logTime < {expires_ms} // {until}")];
     let id = file.trim_end_matches(".cedar");
-    let words = crate::output::printable(&subject.whom.name);
+    let words = symbolon_cli_common::output::printable(&subject.whom.name);
     let mut text = format!(
         "{MADE_BY}{}\n// {words} reads {} until {until}.\n",
         allow.again(),

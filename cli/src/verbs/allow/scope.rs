@@ -3,16 +3,15 @@
 use std::fmt;
 use std::io::IsTerminal as _;
 
+use symbolon_cli_common::agree::answer;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_gateway::roles::LEASES;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
-
-use crate::agree::answer;
-use crate::failure::{Error, usage};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::session::secret_path;
 
 /// What a policy applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,17 +5,18 @@ mod requests;
 use std::time::Duration;
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{brief, ms, parse_duration, time};
+use symbolon_cli_common::{agree, passphrase};
 use symbolon_client::Client;
 use symbolon_wire::rights::MINUTES_MAX;
 use symbolon_wire::{Code, v1};
 
-use crate::failure::{Error, usage};
-use crate::output::{Record, printable, say};
-use crate::progress::while_waiting;
-use crate::session::{connect_for_long, secret_path};
-use crate::settings::Settings;
-use crate::times::{brief, ms, parse_duration, time};
-use crate::{agree, passphrase, upgrade};
+use crate::upgrade;
 
 const APPROVED_FOR: Duration = Duration::from_secs(30 * 60);
 const REFUSED_FOR: Duration = Duration::from_secs(3_600);
@@ -90,7 +91,9 @@ pub(crate) async fn approve(asked: &Approve, settings: &Settings) -> Result<u8, 
         None if asked.follow => requests::follow(&client, settings).await,
         None => requests::list(&client, settings).await,
     };
-    upgrade::explained(&client, done).await.map(|()| crate::DONE)
+    upgrade::explained(&client, done)
+        .await
+        .map(|()| symbolon_cli_common::failure::DONE)
 }
 
 async fn decide(

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use symbolon_audit::events::request_name;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{brief, time};
 use symbolon_client::Client;
 use symbolon_gateway::is_refusal;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::{Code, v1};
-
-use crate::failure::{Error, usage};
-use crate::output::{Record, printable, say};
-use crate::progress::while_waiting;
-use crate::settings::Settings;
-use crate::times::{brief, time};
 
 /// Letters of a purpose in a line of the list.
 const PURPOSE_MAX: usize = 40;

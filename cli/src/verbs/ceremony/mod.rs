@@ -7,6 +7,13 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::agree;
+use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::limits::CEREMONY_PAUSE;
+use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{connect, unsealer};
+use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_client::{Code, KeysSeen, Unsealer, Unsealing, v1};
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sign::VerifyingKey;
@@ -16,14 +23,6 @@ use symbolon_wire::limits::UNSEAL_BYTES_MAX;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::unseal::Keys;
 use tokio::time::sleep;
-
-use crate::agree;
-use crate::failure::{Error, file, local, not_empty, usage};
-use crate::limits::CEREMONY_PAUSE;
-use crate::output::{Record, counted, say};
-use crate::progress::while_waiting;
-use crate::session::{connect, unsealer};
-use crate::settings::{Readers, Settings, replace_file};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ceremony {
@@ -95,7 +94,7 @@ pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, 
         Ceremony::Init(make) => self::make(&make, false, settings).await,
         Ceremony::Rekey(make) => self::make(&make, true, settings).await,
         Ceremony::Unseal { plain, paper } => unseal(plain, paper, settings).await,
-        Ceremony::Rehearse => super::demo::ceremony::play().await,
+        Ceremony::Rehearse => symbolon_demos::ceremony::play().await,
         Ceremony::Share(Share::Show) => paper::show(settings).await,
         Ceremony::Share(Share::Check) => paper::check(settings).await,
     }
@@ -159,7 +158,7 @@ async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error
         say(&format!(
             "next: send {file} to these, one after the other: {others}\n      each runs {next}"
         ));
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let nodes = while_waiting("giving the keys to every node", unsealer.visit_all(Some(&keys))).await;
     let done = report(&unsealer, &nodes, settings)?;
@@ -195,7 +194,7 @@ fn begins(path: &Path, operators: &Operators, next: &str) -> Result<(), Error> {
 
 /// Whether the chosen operator has not taken part yet.
 fn takes_part_anew(keys: &Keys, settings: &Settings) -> Result<bool, Error> {
-    let identity = crate::session::identity(settings)?;
+    let identity = symbolon_cli_common::session::identity(settings)?;
     Ok(keys.missing().any(|holder| holder.key == *identity.verifying_key()))
 }
 
@@ -422,7 +421,11 @@ fn report(unsealer: &Unsealer, nodes: &[Visited], settings: &Settings) -> Result
     settings
         .output
         .list(&shown.collect::<Vec<_>>(), "the roster has no nodes")?;
-    Ok(if failed { Exit::Unavailable as u8 } else { crate::DONE })
+    Ok(if failed {
+        Exit::Unavailable as u8
+    } else {
+        symbolon_cli_common::failure::DONE
+    })
 }
 
 fn reason(error: &Error) -> String {

@@ -5,17 +5,17 @@ use std::io::{IsTerminal as _, Read as _};
 use bip39::{Language, Mnemonic};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Record, say, write_all};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::unsealer;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::values::Hidden;
 use symbolon_crypto::secret::Secret;
 use symbolon_wire::unseal::Keys;
 use zeroize::Zeroizing;
 
 use super::{Visited, names_of};
-use crate::failure::{Error, local, usage};
-use crate::output::{Record, say, write_all};
-use crate::progress::while_waiting;
-use crate::session::unsealer;
-use crate::settings::Settings;
-use crate::values::Hidden;
 
 /// Words of one share.
 const WORDS: usize = 24;
@@ -47,7 +47,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
         keys.needed,
         keys.holders.len()
     ));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// Reads the words of a share, and names its holder.
@@ -62,7 +62,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         .with("generation", keys.generation)
         .with("needed", format!("{} of {}", keys.needed, keys.holders.len()));
     settings.output.one(&record)?;
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }
 
 /// The newest keys, by generation: they open the nodes, or will do so.

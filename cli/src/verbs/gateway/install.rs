@@ -5,20 +5,20 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::{endpoint, identity};
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::{agree, failure};
 use symbolon_client::{Endpoint, Identity, Invitation};
 use symbolon_gateway::ask::served_by;
 use symbolon_gateway::roles::Contact;
+use symbolon_settings::text::shell_words;
 
 use super::rights::GATEWAYS;
 use super::{Place, listen};
-use crate::agree;
-use crate::failure::{self, Error, usage};
-use crate::output::say;
-use crate::progress::while_waiting;
-use crate::session::{endpoint, identity};
-use crate::settings::Settings;
 use crate::systemd::{Sandbox, Systemd, absolute, identity_word};
-use crate::text::shell_words;
 use crate::verbs::join;
 use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, programs};
 
@@ -135,7 +135,7 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
         say(&format!(
             "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {verb}"
         ));
-        return Ok(crate::DONE);
+        return Ok(symbolon_cli_common::failure::DONE);
     }
     let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, asked.no_sandbox)?;
     sandbox.iter().try_for_each(create_programs_folder)?;
@@ -177,5 +177,5 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
             systemd.command()
         ));
     }
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }

@@ -6,6 +6,10 @@ pub(super) mod rights;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use clap::{Args, Subcommand};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::session::{connect_for_long, endpoint};
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::Endpoint;
 use symbolon_gateway::daemon::serve;
 use symbolon_gateway::limits::PORT;
@@ -14,10 +18,6 @@ use tokio::net::TcpListener;
 use url::Url;
 
 use super::rotation::programs;
-use crate::failure::{Error, local, usage};
-use crate::output::{printable, say};
-use crate::session::{connect_for_long, endpoint};
-use crate::settings::Settings;
 
 #[derive(Debug, Args)]
 #[command(

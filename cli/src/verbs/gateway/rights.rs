@@ -4,6 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::endpoint;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::ms;
 use symbolon_client::{Client, Invitation};
 use symbolon_gateway::overdue;
 use symbolon_gateway::rights::{MADE_BY, Rights};
@@ -13,12 +19,6 @@ use symbolon_wire::operators::Operators;
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
-use crate::failure::{Error, usage};
-use crate::output::{Record, say};
-use crate::progress::while_waiting;
-use crate::session::endpoint;
-use crate::settings::Settings;
-use crate::times::ms;
 use crate::verbs::join::invitation;
 use crate::verbs::made_policies::Made;
 use crate::verbs::saving::{Saving, deliver};

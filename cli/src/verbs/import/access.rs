@@ -1,13 +1,12 @@
 //! Policies, issuers and agents of another cluster: agents keep their identities, so only the cluster's address changes for them.
 
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, v1};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
-
-use crate::failure::{Error, usage};
-use crate::output::{Record, counted, printable, say};
-use crate::progress::while_waiting;
-use crate::settings::Settings;
 
 /// What the other cluster has and this one has not.
 pub(super) struct Access {

@@ -1,16 +1,14 @@
 //! Secrets of another cluster: the latest value of each, with its expiry, metadata and settings.
 
+use symbolon_cli_common::bulk_write::{Item, first_of};
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{counted, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, MetadataChange, v1};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
-
-use super::Item;
-use crate::failure::Error;
-use crate::output::{counted, say};
-use crate::progress::while_waiting;
-use crate::session::secret_path;
-use crate::verbs::batch::first_of;
 
 /// Reads all secrets below `folder` of the cluster.
 pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<Item>, Error> {

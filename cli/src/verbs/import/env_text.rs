@@ -3,15 +3,15 @@
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
+use symbolon_cli_common::settings::{Readers, replace_file};
+use symbolon_cli_common::values::read_limited;
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_settings::text;
 use zeroize::Zeroizing;
-
-use crate::dotenv::{self, Variable};
-use crate::failure::{Error, file, local, usage};
-use crate::limits::CONFIG_BYTES_MAX;
-use crate::settings::{Readers, replace_file};
-use crate::text;
-use crate::values::read_limited;
 
 pub(super) struct EnvText {
     /// Without links.
@@ -86,7 +86,7 @@ impl EnvText {
         )?;
         std::fs::set_permissions(&self.path, before.permissions()).map_err(failed)?;
         if let Err(error) = chown(&self.path, Some(before.uid()), Some(before.gid())) {
-            crate::output::say(&format!("warning: {} belongs to you now: {error}", self.path.display()));
+            symbolon_cli_common::output::say(&format!("warning: {} belongs to you now: {error}", self.path.display()));
         }
         Ok(())
     }
@@ -126,7 +126,8 @@ impl EnvText {
         // Only a line that stays can take a variable of each run's environment.
         let is_unknown = |name: String| {
             first(&name).map_or(moves, |one| {
-                one.at.start > variable.at.start || moves && one.value.starts_with(crate::references::PREFIX)
+                one.at.start > variable.at.start
+                    || moves && one.value.starts_with(symbolon_cli_common::references::PREFIX)
             })
         };
         let (why, next) = match quote {

@@ -7,9 +7,8 @@ use std::fmt;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use symbolon_cli_common::failure::{Error, usage};
 use zeroize::Zeroizing;
-
-use crate::failure::{Error, usage};
 
 /// What an object holds.
 pub(crate) struct Object {
@@ -90,9 +89,9 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     };
     let (null, fields): (Vec<_>, Vec<_>) = fields.0.into_iter().partition(|(_, value)| value.get() == "null");
     for (name, _) in null {
-        crate::output::say(&format!(
+        symbolon_cli_common::output::say(&format!(
             "warning: {} is null, and is left out",
-            crate::output::printable(&name)
+            symbolon_cli_common::output::printable(&name)
         ));
     }
     let fields = fields.into_iter().map(|(name, value)| (name, plain(value)));

@@ -3,26 +3,30 @@
 use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 
+use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{Record, counted, printable, say, say_next};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::references::{Agreed, MARK, PREFIX, has_references, is_marked, target};
+use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::settings::{Settings, dev_folder};
+use symbolon_cli_common::{agree, names};
 use symbolon_client::{Client, MetadataChange};
 use symbolon_proxy::forms::named::holds_key;
 use symbolon_proxy::forms::{Forms, Found, Place, is_everyday};
+use symbolon_run::bindings;
+use symbolon_run::bindings::Binding;
+use symbolon_scan as scan;
+use symbolon_scan::history;
+use symbolon_settings::text::shell_word;
 use symbolon_wire::Code;
 use zeroize::Zeroizing;
 
 use super::env_text::EnvText;
 use super::loaders::Project;
-use super::{Change, Import, Item, check, compare, other_files, write};
-use crate::dotenv::{self, Variable};
-use crate::failure::{Error, local, usage};
-use crate::output::{Record, counted, printable, say, say_next};
-use crate::progress::while_waiting;
-use crate::references::{Agreed, MARK, PREFIX, has_references, is_marked, target};
-use crate::session::{connect_for_long, secret_path};
-use crate::settings::{Settings, dev_folder};
-use crate::text::shell_word;
-use crate::verbs::run::bindings::{self, Binding};
-use crate::verbs::scan::{self, history};
-use crate::{agree, names};
+use super::{Import, other_files};
 
 /// An entry in a secret's metadata: others could have seen this version.
 pub(in crate::verbs) const LEAKED: &str = "leaked";

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::references::{Agreed, MARK};
+use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
+use symbolon_run::bindings;
+use symbolon_settings::text::shell_word;
 use symbolon_wire::Code;
 
 use super::env_text::EnvText;
 use super::loaders::Order;
-use crate::failure::Error;
-use crate::output::{printable, say};
-use crate::references::{Agreed, MARK};
-use crate::settings::Settings;
-use crate::text::shell_word;
-use crate::verbs::run::bindings;
 
 /// Warns about lines that `run` may read differently. Returns the files that need the mark, because all their values look like
 /// paths of secrets (`MODEL=openai/gpt-5`) although the cluster has none of them.

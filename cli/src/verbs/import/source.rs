@@ -2,20 +2,21 @@
 
 use std::path::Path as FilePath;
 
+use symbolon_cli_common::bulk_write::Item;
+use symbolon_cli_common::dotenv;
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::names;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::references::target;
+use symbolon_cli_common::session::secret_path;
+use symbolon_cli_common::times::parse_expiry;
+use symbolon_cli_common::values::read_limited;
 use symbolon_client::MetadataChange;
 use symbolon_crypto::limits::VALUE_BYTES_MAX;
+use symbolon_settings::text;
 use symbolon_wire::path::Path;
 
-use super::{Item, json};
-use crate::dotenv;
-use crate::failure::{Error, file, usage};
-use crate::names;
-use crate::output::say;
-use crate::references::target;
-use crate::session::secret_path;
-use crate::text;
-use crate::times::parse_expiry;
-use crate::values::read_limited;
+use super::json;
 use crate::verbs::batch;
 
 /// Reads a file, a folder, or stdin if `source` is `-`.
@@ -110,10 +111,13 @@ fn secret_name(name: &str) -> Result<String, Error> {
     };
     match Path::parse(&found) {
         Ok(_) if !found.contains('/') => Ok(found),
-        Ok(_) => Err(usage(format!("'{}' holds a '/'", crate::output::printable(name)))),
+        Ok(_) => Err(usage(format!(
+            "'{}' holds a '/'",
+            symbolon_cli_common::output::printable(name)
+        ))),
         Err(bad) => Err(usage(format!(
             "'{}' is no name of a secret: {bad}",
-            crate::output::printable(name)
+            symbolon_cli_common::output::printable(name)
         ))),
     }
     .map_err(|error| error.next("rename it in the source"))

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::say;
+use symbolon_cli_common::settings::Settings;
+
 use super::TIMER;
-use crate::failure::Error;
-use crate::output::say;
-use crate::settings::Settings;
 use crate::systemd::{Systemd, absolute, login, service};
 
 const SERVICE: &str = "symbolon-rotation.service";
@@ -40,5 +41,5 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
     say(&format!(
         "  next     {systemctl} daemon-reload && {systemctl} enable --now {TIMER}{linger}"
     ));
-    Ok(crate::DONE)
+    Ok(symbolon_cli_common::failure::DONE)
 }

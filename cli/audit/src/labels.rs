@@ -1,0 +1,26 @@
+//! Describes the fields of an audit entry in words.
+
+use symbolon_wire::Code;
+use symbolon_wire::path::Path as SecretPath;
+use symbolon_wire::v1::AuditLeaf;
+
+/// Returns whether the request was allowed, or else the code of its denial.
+pub fn decision(leaf: &AuditLeaf) -> String {
+    match Code::from_number(leaf.code).filter(|_| !leaf.allowed) {
+        Some(code) => format!("refused {code}"),
+        None if leaf.allowed => "allowed".to_owned(),
+        None => "refused".to_owned(),
+    }
+}
+
+/// The requested resource. Clients may request any text: if it is not a path, it is quoted, so that it cannot pass for
+/// the rest of the line or for another line.
+pub fn resource(leaf: &AuditLeaf) -> String {
+    if leaf.resource.is_empty() && leaf.action == "list" {
+        "/".to_owned()
+    } else if leaf.resource.is_empty() || SecretPath::parse(&leaf.resource).is_ok() {
+        leaf.resource.clone()
+    } else {
+        format!("{:?}", leaf.resource)
+    }
+}

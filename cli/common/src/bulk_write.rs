@@ -1,0 +1,226 @@
+//! Writes many secrets: checks them, compares them with the stored values, and writes only those that differ.
+
+use symbolon_client::{Client, MetadataChange, PutOptions};
+use symbolon_crypto::limits::VALUE_BYTES_MAX;
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+use zeroize::Zeroizing;
+
+use crate::failure::{Error, usage};
+use crate::limits::IMPORT_BYTES_MAX;
+use crate::progress::while_waiting;
+use crate::times::now_ms;
+
+/// A secret to import.
+pub struct Item {
+    /// The path to write to.
+    pub path: Path,
+    /// The value.
+    pub value: Zeroizing<Vec<u8>>,
+    /// `None`: as it is, or else the default.
+    pub content_type: Option<String>,
+    /// 0: never.
+    pub expires_ms: u64,
+    /// The metadata to set, if any.
+    pub metadata: Option<MetadataChange>,
+}
+
+impl Item {
+    /// Creates an item without expiry or metadata.
+    pub fn new(path: Path, value: &[u8]) -> Self {
+        Self {
+            path,
+            value: Zeroizing::new(value.to_vec()),
+            content_type: None,
+            expires_ms: 0,
+            metadata: None,
+        }
+    }
+
+    /// How long the value still lives; 0: without limit.
+    pub fn ttl_ms(&self, now_ms: u64) -> u64 {
+        match self.expires_ms {
+            0 => 0,
+            expires => expires.saturating_sub(now_ms).max(1),
+        }
+    }
+}
+
+/// What importing an item changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// The secret has no readable version.
+    New,
+    /// From this version, whose content type stays if the source has none.
+    Changed {
+        /// The stored version.
+        version: u64,
+        /// The content type of that version.
+        content_type: String,
+    },
+    /// Only its metadata.
+    Metadata,
+    /// Nothing changes.
+    None,
+}
+
+impl Change {
+    /// Returns the label of this change in the output.
+    pub fn word(&self) -> &'static str {
+        match self {
+            Self::New => "new",
+            Self::Changed { .. } => "changed",
+            Self::Metadata => "metadata changed",
+            Self::None => "the same",
+        }
+    }
+}
+
+/// Two clusters keep one moment some seconds apart, and a long import takes its time.
+const SAME_MOMENT_MS: u64 = 60_000;
+/// Written before the remaining lifetimes are computed anew.
+const WRITTEN_AT_ONCE: usize = 256;
+
+/// Refuses what could not be written, before anything is.
+pub fn check(items: &[Item]) -> Result<(), Error> {
+    let mut paths: Vec<&Path> = items.iter().map(|item| &item.path).collect();
+    paths.sort_unstable();
+    if let Some([one, _]) = paths.array_windows().find(|[one, other]| one == other) {
+        return Err(usage(format!("two values would both be {one}")).next("rename one of them in the source"));
+    }
+    if let Some(item) = items.iter().find(|item| item.value.len() > VALUE_BYTES_MAX) {
+        let told = format!(
+            "the value for {} has {} bytes, and a secret at most {VALUE_BYTES_MAX}",
+            item.path,
+            item.value.len()
+        );
+        return Err(Error::new(Code::TooLarge, told).next("leave it out of the source"));
+    }
+    let bytes: usize = items.iter().map(|item| item.value.len()).sum();
+    if bytes > IMPORT_BYTES_MAX {
+        let told = format!("these are {bytes} bytes, and one import takes {IMPORT_BYTES_MAX}");
+        return Err(Error::new(Code::TooLarge, told).next("import one folder after the other"));
+    }
+    match items.is_empty() {
+        true => Err(usage("there is nothing to import")),
+        false => Ok(()),
+    }
+}
+
+/// Reads the stored values, and returns the change that each item would make.
+pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Error> {
+    let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
+    let found = client.get_many(&paths, "compare before an import").await;
+    let mut changes = Vec::with_capacity(items.len());
+    for (item, found) in items.iter().zip(found) {
+        let found = match found {
+            Ok(found) => found,
+            Err(error) if error.code == Code::NotFound => {
+                changes.push(Change::New);
+                continue;
+            }
+            Err(error) => return Err(error.because(format!("{} cannot be compared", item.path))),
+        };
+        let same_type = item
+            .content_type
+            .as_ref()
+            .is_none_or(|known| *known == found.content_type);
+        let same_value = found.value.expose() == item.value.as_slice() && same_type;
+        let changed = Change::Changed {
+            version: found.version,
+            content_type: found.content_type,
+        };
+        let change = if !same_value {
+            changed
+        } else if item.metadata.is_none() && item.expires_ms == 0 {
+            Change::None
+        } else {
+            let there = client.metadata(item.path.as_str()).await?;
+            let latest = there.versions.last().map_or(0, |version| version.expires_ms);
+            let has = |(key, text): (&String, &String)| {
+                let mut entries = there.custom.iter();
+                entries.any(|entry| entry.key == *key && entry.text == *text)
+            };
+            let same_metadata = item.metadata.iter().flat_map(|wanted| &wanted.set).all(has);
+            if latest.abs_diff(item.expires_ms) > SAME_MOMENT_MS {
+                changed
+            } else if same_metadata {
+                Change::None
+            } else {
+                Change::Metadata
+            }
+        };
+        changes.push(change);
+    }
+    Ok(changes)
+}
+
+/// Writes the items that change something. A failed write does not stop the others.
+pub async fn write(client: &Client, items: &[Item], changes: &[Change]) -> Result<(), Error> {
+    let all: Vec<(&Item, &Change)> = items.iter().zip(changes).collect();
+    let mut failures: Vec<(&str, Error)> = Vec::new();
+    for some in all.chunks(WRITTEN_AT_ONCE) {
+        let now = now_ms()?;
+        let writes: Vec<_> = some
+            .iter()
+            .filter_map(|(item, change)| to_write(item, change, now))
+            .collect();
+        let put = while_waiting("writing", client.put_many(&writes)).await;
+        let put = writes.iter().zip(put);
+        failures.extend(put.filter_map(|((path, ..), put)| Some((*path, put.err()?))));
+    }
+    for (item, change) in all {
+        let failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
+        let Some(metadata) = item.metadata.as_ref().filter(|_| *change != Change::None && !failed) else {
+            continue;
+        };
+        // A secret that was there keeps its settings and its other entries.
+        let added = MetadataChange {
+            set: metadata.set.clone(),
+            ..MetadataChange::default()
+        };
+        let metadata = if *change == Change::New { metadata } else { &added };
+        if *metadata != MetadataChange::default()
+            && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
+        {
+            let error = error.because("its value is written, its metadata is not");
+            failures.push((item.path.as_str(), error));
+        }
+    }
+    match first_of(failures, items.len()) {
+        None => Ok(()),
+        Some(error) => Err(error.next("run it again: what is written stays, and the rest follows")),
+    }
+}
+
+/// The write of a value that is new or differs.
+fn to_write<'a>(item: &'a Item, change: &Change, now_ms: u64) -> Option<(&'a str, &'a Zeroizing<Vec<u8>>, PutOptions)> {
+    let defaults = PutOptions::default();
+    let (cas, before) = match change {
+        // A deleted secret has versions too, so a new value follows whatever there is.
+        Change::New => (None, defaults.content_type),
+        Change::Changed { version, content_type } => (Some(*version), content_type.clone()),
+        Change::Metadata | Change::None => return None,
+    };
+    let options = PutOptions {
+        content_type: item.content_type.clone().unwrap_or(before),
+        ttl_ms: item.ttl_ms(now_ms),
+        cas,
+        level: defaults.level,
+    };
+    Some((item.path.as_str(), &item.value, options))
+}
+
+/// Combines the failures of a batch: the first, with a line for each other one.
+pub fn first_of<P: std::fmt::Display>(failures: Vec<(P, Error)>, of: usize) -> Option<Error> {
+    let failed = failures.len();
+    let mut failures = failures.into_iter();
+    let (path, mut first) = failures.next()?;
+    if of > 1 {
+        first.message = format!("{failed} of {of} failed, {path} first: {}", first.message);
+    }
+    for (path, other) in failures {
+        first = first.because(format!("{path}: {} {}", other.code, other.message));
+    }
+    Some(first)
+}

@@ -1,0 +1,20 @@
+//! Code that all commands of `symbolon` share: output, prompts, errors, settings and connecting.
+#![forbid(unsafe_code)]
+
+pub mod agree;
+pub mod bulk_write;
+pub mod consent;
+pub mod dotenv;
+pub mod failure;
+pub mod interrupt;
+pub mod limits;
+pub mod names;
+pub mod output;
+pub mod passphrase;
+pub mod progress;
+pub mod references;
+pub mod session;
+pub mod settings;
+pub mod times;
+pub mod values;
+pub mod waiting;

@@ -1,0 +1,37 @@
+//! The CA certificates with which a program verifies the database of its lease.
+
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_gateway::roles::{Role, RoleName, Verification};
+
+/// Encodes DER certificates as PEM.
+pub fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
+    let encode = |der| pem_rfc7468::encode_string("CERTIFICATE", pem_rfc7468::LineEnding::LF, der);
+    let pem: Result<String, _> = certificates.map(encode).collect();
+    pem.map_err(|error| local(format!("a CA's certificate cannot be written: {error}")))
+}
+
+/// Returns the certificates that a program on this machine should trust, as PEM.
+pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
+    let mut pem = verification.ca.clone().unwrap_or_default();
+    if !verification.only_ca {
+        pem += &to_pem(symbolon_http::trusted_certificates().iter().map(AsRef::as_ref))?;
+    }
+    if pem.is_empty() {
+        return Err(
+            local("this machine trusts no CA, so the database's certificate cannot be verified")
+                .next("install the package ca-certificates, or name the CA's file in SSL_CERT_FILE"),
+        );
+    }
+    Ok(pem)
+}
+
+/// Returns a warning if an earlier build has added this role, so that programs do not verify its database.
+pub fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
+    (role.address.tls && role.verification.is_none()).then(|| {
+        format!(
+            "programs do not verify the certificate of the database of {name}, because an earlier version added that role. \
+             An operator fixes it with: symbolon lease add {name} --like {} --for {}s --set-role always",
+            role.like, role.for_s
+        )
+    })
+}

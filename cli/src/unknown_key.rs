@@ -1,0 +1,39 @@
+//! Advice for a client whose key the nodes do not accept.
+
+use std::path::Path;
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::session;
+use symbolon_cli_common::settings::Settings;
+use symbolon_wire::Code;
+
+/// Explains why a node may not know the caller's key: nodes tell unregistered clients little.
+pub(crate) fn explain_unknown_key(error: Error, settings: &Settings) -> Error {
+    if error.code != Code::UnknownKey {
+        return error;
+    }
+    let error = match session::identity(settings) {
+        // The nodes have said what is wrong with its token.
+        Ok(identity) if identity.tokens().is_some() => return error,
+        Ok(identity) => {
+            let file = settings.identity.as_deref().unwrap_or_else(|| Path::new("?"));
+            error.because(format!(
+                "the identity in use is {}, from {}",
+                identity.name(),
+                file.display()
+            ))
+        }
+        Err(_) => error,
+    };
+    let known_causes = ["is suspended", "was removed", "has expired", "has another key now"];
+    let is_explained = |text: &String| known_causes.iter().any(|cause| text.contains(cause));
+    if error.next.is_some() && (is_explained(&error.message) || error.because.iter().any(is_explained)) {
+        return error;
+    }
+    error.next(
+        "never registered: an operator runs symbolon agent register FILE.pub\n\
+         expired or suspended: an operator runs symbolon agent change NAME --expires 90d, or symbolon agent resume NAME\n\
+         removed or rekeyed: symbolon identity new, and have that registered; ids and keys do not come back\n\
+         another cluster or file was meant: --context NAME, --identity FILE; symbolon agent list shows who is known",
+    )
+}

@@ -1,0 +1,80 @@
+//! Writes a context into the user's configuration file.
+
+use std::path::{Path, PathBuf};
+
+use symbolon_client::Error;
+
+use crate::errors::{file, local};
+use crate::files::{Readers, replace_file};
+use crate::settings::dev_folder;
+
+/// The result of writing a context.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Written {
+    /// Whether it is the chosen context now.
+    pub chosen: bool,
+    /// The other cluster that the context named before: its folder if `symbolon dev` made it, else its address.
+    pub displaced: Option<Displaced>,
+}
+
+/// The cluster that a context named before.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Displaced {
+    /// A cluster of `symbolon dev`, by its directory.
+    DevFolder(PathBuf),
+    /// Any other cluster, by its address.
+    Endpoint(String),
+}
+
+/// Writes a context into the user's file, keeping what is there, comments included. It becomes the chosen one only if
+/// none is chosen yet.
+pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<Written, Error> {
+    let text = match std::fs::read(user_file) {
+        Ok(bytes) => crate::text::decode(&bytes)
+            .ok_or_else(|| crate::text::no_text(user_file))?
+            .as_str()
+            .to_owned(),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        Err(error) => return Err(file(user_file, &error)),
+    };
+    let parsed = text.parse::<toml_edit::DocumentMut>();
+    let mut document = parsed.map_err(|error| local(format!("{}: {error}", user_file.display())))?;
+    let chosen = match document.get("context").and_then(toml_edit::Item::as_str) {
+        Some(chosen) => chosen == name,
+        None => {
+            document.insert("context", toml_edit::value(name));
+            true
+        }
+    };
+    let contexts = document.entry("contexts").or_insert_with(|| {
+        let mut table = toml_edit::Table::new();
+        table.set_implicit(true);
+        table.into()
+    });
+    let identity = identity
+        .to_str()
+        .ok_or_else(|| local(format!("{} is not UTF-8", identity.display())))?;
+    let mut entry = toml_edit::Table::new();
+    entry.insert("endpoint", toml_edit::value(endpoint));
+    entry.insert("identity", toml_edit::value(identity));
+    let contexts = contexts.as_table_mut();
+    let contexts = contexts.ok_or_else(|| local(format!("{}: 'contexts' is not a table", user_file.display())))?;
+    let before = contexts.insert(name, entry.into());
+    replace_file(user_file, document.to_string().as_bytes(), Readers::Owner)?;
+    Ok(Written {
+        chosen,
+        displaced: before.and_then(|before| displaced(&before, endpoint, identity)),
+    })
+}
+
+/// The cluster that an entry named before, if it is another one.
+fn displaced(before: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<Displaced> {
+    let text = |key: &str| before.get(key).and_then(toml_edit::Item::as_str);
+    let (old_endpoint, old_identity) = (text("endpoint")?, text("identity"));
+    // A new genesis in the same folder is the same cluster, created again.
+    if old_endpoint == endpoint || old_identity == Some(identity) {
+        return None;
+    }
+    let folder = old_identity.and_then(|identity| dev_folder(Path::new(identity)));
+    Some(folder.map_or_else(|| Displaced::Endpoint(old_endpoint.to_owned()), Displaced::DevFolder))
+}

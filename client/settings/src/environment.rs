@@ -1,0 +1,116 @@
+//! The environment variables and the paths from which settings come.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use symbolon_client::Error;
+
+use crate::errors::local;
+
+/// The variable that is set inside `symbolon run --proxy`.
+pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
+/// If this variable is set, the job's OIDC token is presented in addition to the identity.
+pub(crate) const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
+
+/// The variables that affect settings. Others may contain secrets, and are not kept.
+const NAMES: [&str; 11] = [
+    "CI",
+    "HOME",
+    "SYMBOLON_CONFIG",
+    "SYMBOLON_CONTEXT",
+    "SYMBOLON_ENDPOINT",
+    "SYMBOLON_IDENTITY",
+    "SYMBOLON_OUTPUT",
+    "SYMBOLON_TIMEOUT",
+    "XDG_CONFIG_HOME",
+    INSIDE_RUN,
+    SHOW_TOKEN,
+];
+
+/// A copy of the environment variables that affect settings.
+#[derive(Debug, Clone, Default)]
+pub struct Variables(BTreeMap<&'static str, OsString>);
+
+impl Variables {
+    /// Copies the variables from any environment. `lookup` returns the value of a variable.
+    pub fn new(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
+        Self(
+            NAMES
+                .into_iter()
+                .filter_map(|name| Some((name, lookup(name)?)))
+                .collect(),
+        )
+    }
+
+    /// Copies the variables from the environment of this process.
+    pub fn of_this_process() -> Self {
+        Self::new(|name| std::env::var_os(name))
+    }
+
+    /// Returns whether the variable is set, even if it is empty.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Returns the value of a variable, unless it is empty.
+    pub(crate) fn value(&self, name: &str) -> Option<&OsString> {
+        self.0.get(name).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn path(&self, name: &str) -> Option<PathBuf> {
+        self.value(name).map(PathBuf::from)
+    }
+
+    /// Returns the value of a variable, unless it is empty. Fails if it is not UTF-8.
+    pub fn text(&self, name: &str) -> Result<Option<&str>, Error> {
+        self.value(name)
+            .map(|value| value.to_str().ok_or_else(|| local(format!("{name} is no text"))))
+            .transpose()
+    }
+
+    /// Returns the user's home directory: `HOME`, or else the one in the system's user database.
+    pub fn home(&self) -> Option<PathBuf> {
+        self.path("HOME").filter(|home| home.is_absolute()).or_else(|| {
+            let user = nix::unistd::User::from_uid(nix::unistd::getuid()).ok()??;
+            Some(user.dir)
+        })
+    }
+
+    /// Expands `~/x` as a shell does.
+    pub fn expand_home(&self, path: &Path) -> PathBuf {
+        let expanded = path
+            .strip_prefix("~")
+            .ok()
+            .and_then(|rest| Some(self.home()?.join(rest)));
+        expanded.unwrap_or_else(|| path.to_path_buf())
+    }
+}
+
+/// The paths at which configuration files are searched.
+#[derive(Debug, Clone)]
+pub struct Places {
+    /// The directory from which the search for a project file starts.
+    pub folder: PathBuf,
+    /// The user's configuration file.
+    pub user_file: PathBuf,
+    /// The machine's configuration file.
+    pub system_file: PathBuf,
+}
+
+impl Places {
+    /// Returns the default paths for this environment and the current directory.
+    pub fn new(variables: &Variables) -> Result<Self, Error> {
+        let folder = std::env::current_dir().map_err(|error| local(format!("the current folder: {error}")))?;
+        // Users who name all files need no home; services have none.
+        let home = || variables.home().unwrap_or_else(|| PathBuf::from("/nonexistent"));
+        let base = variables.path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
+        Ok(Self {
+            folder,
+            user_file: base
+                .unwrap_or_else(|| home().join(".config"))
+                .join("symbolon/config.toml"),
+            system_file: PathBuf::from("/etc/symbolon/config.toml"),
+        })
+    }
+}

@@ -1,0 +1,217 @@
+//! Connects to the selected cluster, with its address, an identity and the cached roster.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use symbolon_client::tokens::Tokens;
+use symbolon_client::{Client, Endpoint, Error, Identity, Options, Unsealer, later_rosters};
+use symbolon_crypto::enc::sha256;
+use symbolon_crypto::provider::AwsLc;
+use symbolon_wire::roster::Roster;
+use symbolon_wire::rosters::Rosters;
+use symbolon_wire::{Code, limits::RESPONSE_BYTES_MAX};
+
+use crate::environment::{INSIDE_RUN, SHOW_TOKEN, Variables};
+use crate::errors::local;
+use crate::files::{Readers, replace_file};
+use crate::settings::Settings;
+
+/// Fails within a run, which hides the user's login, configuration and logs.
+pub fn outside_of_runs(variables: &Variables) -> Result<(), Error> {
+    if !variables.is_set(INSIDE_RUN) {
+        return Ok(());
+    }
+    let hidden = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
+    Err(hidden
+        .next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
+}
+
+/// The address of the chosen cluster.
+pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
+    let text = settings.endpoint.as_deref().ok_or_else(|| {
+        if let Err(hidden) = outside_of_runs(&settings.variables) {
+            return hidden;
+        }
+        local("no cluster is chosen")
+            .because("neither --endpoint nor SYMBOLON_ENDPOINT nor a configuration file names one")
+            .next(match settings.variables.is_set("CI") {
+                true => "set SYMBOLON_ENDPOINT in the job's environment, to the address that symbolon doctor shows operators",
+                false => "symbolon dev   (a cluster on this machine), or --endpoint symbolon://host:port?genesis=…",
+            })
+    })?;
+    Ok(Endpoint::parse(text.trim())?)
+}
+
+/// Returns the selected identity, or else that of the CI job or pod.
+///
+/// `load` reads an identity file, asks for its passphrase if it has one, and attaches the given OIDC tokens.
+pub fn identity(
+    settings: &Settings,
+    load: impl FnOnce(&Path, Option<Arc<dyn Tokens>>) -> Result<Arc<Identity>, Error>,
+) -> Result<Arc<Identity>, Error> {
+    if settings.identity.is_none()
+        && let Some(tokens) = symbolon_client::tokens::of_this_job()
+    {
+        return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
+    }
+    let path = settings.identity.as_deref().ok_or_else(|| {
+        let told = local("no identity is chosen").because("neither --identity nor the context names a file");
+        match symbolon_client::tokens::missing() {
+            Some(next) => told.because("the platform gave this job no token").next(next),
+            None => told.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
+        }
+    })?;
+    let mut tokens = None;
+    if settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0") {
+        let none = || {
+            local(format!("{SHOW_TOKEN} is set, and the platform has given no token")).next("see docs/logins/README.md")
+        };
+        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(none)?);
+    }
+    load(path, tokens)
+}
+
+/// A connected client.
+pub struct Connection {
+    /// The client.
+    pub client: Client,
+    /// A problem that did not prevent the connection, for the caller to show.
+    pub warning: Option<String>,
+}
+
+/// Connects, and caches the roster. The timeout limits each answer; `within` limits all requests together.
+pub async fn connect(
+    settings: &Settings,
+    endpoint: Endpoint,
+    identity: Arc<Identity>,
+    within: Option<Duration>,
+) -> Result<Connection, Error> {
+    let until = within.and_then(|within| Instant::now().checked_add(within));
+    let cache = roster_file(settings, &endpoint);
+    let cached = cached_roster(&cache);
+    let known = cached.clone();
+    let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
+    let client = match connecting.await {
+        Ok(client) => client,
+        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster(error, settings, &endpoint).await),
+        Err(error) => return Err(not_running(error, settings)),
+    };
+    let rosters = client.rosters();
+    let mut warning = None;
+    if known.as_ref() != Some(&rosters)
+        && let Err(error) = replace_file(&cache, &rosters, Readers::Owner)
+    {
+        // The cache only saves a round trip next time.
+        warning = Some(format!(
+            "the cluster's roster is fetched each time, as it cannot be kept: {}",
+            error.message
+        ));
+    }
+    Ok(Connection { client, warning })
+}
+
+/// Returns the cached rosters and those that the cluster shows, if the latter lack the newest cached one.
+pub async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
+    let cached = cached_roster(&roster_file(settings, endpoint));
+    let known = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
+    let Some(known) = known.filter(|known| !known.steps().is_empty()) else {
+        return Ok(None);
+    };
+    let listed = known.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
+    let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(listed).collect();
+    let everywhere = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
+    let (newest, options) = (known.newest(), options(settings, None));
+    // A replaced node that still runs shows an earlier roster too, so any node that is up to date goes first.
+    let shown = match later_rosters(&everywhere, newest.version.checked_sub(1), &options).await {
+        Ok(shown) => shown,
+        Err(_) => later_rosters(&everywhere, None, &options).await?,
+    };
+    Ok(shown.of_hash(&newest.hash).is_none().then_some((known, shown)))
+}
+
+/// Replaces the error about nodes that do not prove themselves, if the cause is an earlier roster.
+async fn explain_roster(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
+    let Ok(Some((known, shown))) = went_back(settings, endpoint).await else {
+        return error;
+    };
+    Error::new(
+        error.code,
+        "the cluster shows an earlier roster than this machine has seen",
+    )
+    .because(format!(
+        "it shows roster {} without the change that made roster {}, which is kept in {}",
+        shown.newest().version,
+        known.newest().version,
+        roster_file(settings, endpoint).display()
+    ))
+    .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
+}
+
+fn options(settings: &Settings, until: Option<Instant>) -> Options {
+    Options {
+        // Spend at most half of the time on unreachable nodes; the rest is for the others.
+        connect_timeout: (settings.timeout / 2).min(Options::default().connect_timeout),
+        request_timeout: settings.timeout,
+        write_within: settings.timeout,
+        until,
+        ..Options::default()
+    }
+}
+
+/// Connects to nodes that may be sealed.
+pub async fn unsealer(settings: &Settings, endpoint: Endpoint, identity: Arc<Identity>) -> Result<Unsealer, Error> {
+    let cached = cached_roster(&roster_file(settings, &endpoint));
+    Unsealer::connect(&endpoint, cached, identity, options(settings, None)).await
+}
+
+/// A cluster of `symbolon dev` that does not answer has usually been stopped: says how to start it. If its nodes run, they
+/// are busy.
+fn not_running(error: Error, settings: &Settings) -> Error {
+    match &settings.dev_folder {
+        Some(folder) if error.code == Code::Unreachable && some_run(folder) => error
+            .because("its nodes run, and do not answer in time: this machine may be busy")
+            .next("try again, with a longer --timeout"),
+        Some(folder) if error.code == Code::Unreachable => error.next(format!(
+            "symbolon dev --dir {}   (starts it again, with its data)",
+            folder.display()
+        )),
+        _ => error,
+    }
+}
+
+/// Whether a node of the cluster in this folder runs.
+fn some_run(folder: &Path) -> bool {
+    let runs = |id: std::fs::DirEntry| {
+        let id = std::fs::read_to_string(id.path()).unwrap_or_default();
+        let process = Path::new("/proc").join(id.trim()).join("comm");
+        std::fs::read_to_string(process).is_ok_and(|name| name.trim() == "symbolon-node")
+    };
+    let ids = std::fs::read_dir(folder.join("run"));
+    ids.is_ok_and(|ids| ids.flatten().any(runs))
+}
+
+/// Returns the newest cached roster of this cluster, if there is a valid one.
+pub fn newest_cached_roster(settings: &Settings, endpoint: &Endpoint) -> Option<Roster> {
+    let bytes = cached_roster(&roster_file(settings, endpoint))?;
+    let rosters = Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok()?;
+    Some(rosters.newest().clone())
+}
+
+/// The file that caches this cluster's roster, beside the user's configuration. Its name depends on the whole address:
+/// a user who names other hosts wants them to be tried, so the roster is fetched from them.
+pub fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
+    let folder = settings.user_file.parent().map(Path::to_path_buf).unwrap_or_default();
+    folder.join("rosters").join(format!(
+        "{}.roster",
+        hex::encode(sha256(endpoint.to_string().as_bytes()))
+    ))
+}
+
+/// The cached rosters, if they can be read. It saves a connection, and is verified again.
+fn cached_roster(path: &Path) -> Option<Bytes> {
+    let bytes = std::fs::read(path).ok()?;
+    (bytes.len() <= RESPONSE_BYTES_MAX).then(|| bytes.into())
+}

@@ -1,0 +1,389 @@
+//! Resolves settings. The first of these that has a value counts: the caller's override, a `SYMBOLON_*` variable that
+//! is not empty, the project file, the user file, the system file, the default.
+//!
+//! ```toml
+//! # ~/.config/symbolon/config.toml, /etc/symbolon/config.toml
+//! context = "dev"                 # which of the contexts below
+//! output = "table"
+//! timeout = "10s"
+//!
+//! [contexts.dev]
+//! endpoint = "symbolon://127.0.0.1:7601?genesis=…"
+//! identity = "op-1.identity"      # relative to this file
+//!
+//! [apis.acme]                     # for `run --proxy acme=…`
+//! hosts = ["api.acme.example"]
+//! ```
+//!
+//! A project file (`.symbolon.toml`, in this folder or above) chooses a context by name and cannot define one: the
+//! author of a repository must not decide where its users' values go.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use symbolon_client::Error;
+
+use crate::duration::parse_duration;
+use crate::environment::{Places, Variables};
+use crate::errors::{file, local};
+use crate::text;
+
+/// Default of `--timeout`: an election takes a second or two, and people wait ten.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Largest configuration file, in bytes.
+pub const CONFIG_BYTES_MAX: u64 = 256 * 1024;
+
+/// The name of project files.
+const PROJECT_FILE: &str = ".symbolon.toml";
+
+/// The file that marks a directory as a cluster of `symbolon dev`.
+const DEV_CLUSTER_FILE: &str = "cluster.toml";
+
+/// Settings that the caller gives directly, such as command-line flags.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    /// The name of a context in the configuration files.
+    pub context: Option<String>,
+    /// The address of the cluster.
+    pub endpoint: Option<String>,
+    /// The identity file.
+    pub identity: Option<PathBuf>,
+    /// The time limit for requests.
+    pub timeout: Option<Duration>,
+    /// The user's configuration file, which must then exist.
+    pub config: Option<PathBuf>,
+}
+
+/// The settings that a connection needs.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The name of the selected context.
+    pub context: Option<String>,
+    /// The address of the cluster.
+    pub endpoint: Option<String>,
+    /// Whether a project's file has selected another cluster than the user would get without it.
+    pub project_selects_cluster: bool,
+    /// The identity file.
+    pub identity: Option<PathBuf>,
+    /// The time limit for requests.
+    pub timeout: Duration,
+    /// The user's configuration file. It need not exist.
+    pub user_file: PathBuf,
+    /// The directory of the selected cluster, if `symbolon dev` runs it.
+    pub dev_folder: Option<PathBuf>,
+    /// The configuration files that were read.
+    pub files: Vec<PathBuf>,
+    /// Files and directories with which a program could log in as this user.
+    pub private: Vec<PathBuf>,
+    /// The environment from which these settings were resolved.
+    pub variables: Variables,
+}
+
+/// The keys of the configuration files that only the `symbolon` command interprets. Other callers accept any value with
+/// [`serde::de::IgnoredAny`] for both types.
+#[derive(Debug)]
+pub struct ProgramSettings<Format, Api> {
+    /// The value of `output`.
+    pub output: Option<Format>,
+    /// The path and the `[apis]` table of the system file, then those of the user file.
+    pub apis: [(PathBuf, BTreeMap<String, Api>); 2],
+}
+
+/// The content of user and system files.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ConfigFile<Format, Api> {
+    context: Option<String>,
+    output: Option<Format>,
+    timeout: Option<String>,
+    contexts: BTreeMap<String, ContextEntry>,
+    apis: BTreeMap<String, Api>,
+}
+
+// A derived implementation would require defaults for the type parameters.
+impl<Format, Api> Default for ConfigFile<Format, Api> {
+    fn default() -> Self {
+        Self {
+            context: None,
+            output: None,
+            timeout: None,
+            contexts: BTreeMap::new(),
+            apis: BTreeMap::new(),
+        }
+    }
+}
+
+/// The content of a project file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ProjectFile<Format> {
+    context: Option<String>,
+    output: Option<Format>,
+    timeout: Option<String>,
+}
+
+impl<Format> Default for ProjectFile<Format> {
+    fn default() -> Self {
+        Self {
+            context: None,
+            output: None,
+            timeout: None,
+        }
+    }
+}
+
+/// One context.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ContextEntry {
+    endpoint: String,
+    identity: Option<PathBuf>,
+}
+
+impl Settings {
+    /// Resolves the settings. `overrides` come first, then the environment, then files, field by field. A context brings both address
+    /// and identity; if `overrides` name it, they override those of the environment.
+    pub fn resolve<Format: DeserializeOwned, Api: DeserializeOwned>(
+        overrides: Overrides,
+        variables: &Variables,
+        places: &Places,
+    ) -> Result<(Self, ProgramSettings<Format, Api>), Error> {
+        let config = overrides.config.or_else(|| variables.path("SYMBOLON_CONFIG"));
+        let config = config.map(|path| variables.expand_home(&path));
+        let named = config.is_some();
+        let user_file = config.unwrap_or_else(|| places.user_file.clone());
+        let mut files = Vec::new();
+        let project_path = find_project(&places.folder);
+        let project: ProjectFile<Format> = read(project_path.as_deref(), &mut files, false).map_err(project_hint)?;
+        let user: ConfigFile<Format, Api> = read(Some(&user_file), &mut files, named)?;
+        let system: ConfigFile<Format, Api> = read(Some(&places.system_file), &mut files, false)?;
+
+        let context_is_overridden = overrides.context.is_some();
+        let of_variables = || Ok(variables.text("SYMBOLON_CONTEXT")?.map(str::to_owned));
+        let explicit_context = either(overrides.context, of_variables)?;
+        let default_context = user.context.clone().or_else(|| system.context.clone());
+        let project_selects_context =
+            explicit_context.is_none() && project.context.is_some() && project.context != default_context;
+        let context = explicit_context.or(project.context).or(default_context);
+        let entry = match &context {
+            Some(name) => Some(find_context(
+                name,
+                &user,
+                &user_file,
+                &system,
+                &places.system_file,
+                variables,
+            )?),
+            None => None,
+        };
+        let of_entry = entry.as_ref().and_then(|entry| entry.identity.clone());
+        let (endpoint, other_identity) = match context_is_overridden {
+            true => (None, of_entry.or_else(|| variables.path("SYMBOLON_IDENTITY"))),
+            false => (
+                variables.text("SYMBOLON_ENDPOINT")?.map(str::to_owned),
+                variables.path("SYMBOLON_IDENTITY").or(of_entry),
+            ),
+        };
+        let endpoint = overrides.endpoint.or(endpoint);
+        let of_context = entry.as_ref().filter(|_| endpoint.is_none());
+        let dev_folder = of_context.and_then(|entry| dev_folder(entry.identity.as_deref()?));
+        let identity = overrides
+            .identity
+            .or(other_identity)
+            .map(|path| variables.expand_home(&path));
+        let mut private = private_files(&user_file);
+        private.extend(symbolon_client::tokens::folder());
+        let contexts = [(&user, &user_file), (&system, &places.system_file)];
+        let others = contexts
+            .into_iter()
+            .flat_map(|(config, path)| identities(config, path, variables));
+        private.extend(identity.iter().cloned().chain(others).map(cluster_or_identity));
+        let timeout_text = project.timeout.or(user.timeout).or(system.timeout);
+        let timeout = match (either(overrides.timeout, || timeout_variable(variables))?, timeout_text) {
+            (Some(timeout), _) => timeout,
+            (None, Some(text)) => parse_duration(&text).map_err(|error| local(format!("timeout: {error}")))?,
+            (None, None) => TIMEOUT,
+        };
+        let program = ProgramSettings {
+            output: project.output.or(user.output).or(system.output),
+            apis: [
+                (places.system_file.clone(), system.apis),
+                (user_file.clone(), user.apis),
+            ],
+        };
+        let settings = Self {
+            context,
+            project_selects_cluster: project_selects_context && endpoint.is_none(),
+            endpoint: endpoint.or_else(|| entry.map(|entry| entry.endpoint)),
+            identity,
+            timeout,
+            user_file,
+            dev_folder,
+            files,
+            private,
+            variables: variables.clone(),
+        };
+        Ok((settings, program))
+    }
+}
+
+fn timeout_variable(variables: &Variables) -> Result<Option<Duration>, Error> {
+    let parse = |text| parse_duration(text).map_err(|error| local(format!("SYMBOLON_TIMEOUT: {error}")));
+    variables.text("SYMBOLON_TIMEOUT")?.map(parse).transpose()
+}
+
+/// Returns the override, or else the variable. With an override, a bad variable does not matter.
+fn either<T>(given: Option<T>, variable: impl FnOnce() -> Result<Option<T>, Error>) -> Result<Option<T>, Error> {
+    match given {
+        Some(given) => Ok(Some(given)),
+        None => variable(),
+    }
+}
+
+/// Beside the user's configuration: the references of `.env` files that the user has agreed to.
+pub const AGREED_REFERENCES: &str = "agreed-references";
+/// Beside the user's configuration: the hosts that the user has agreed to send keys to.
+pub const AGREED_HOSTS: &str = "agreed-hosts";
+/// Beside the user's configuration: the list of MCP servers.
+pub const MCP_SERVERS: &str = "mcp.toml";
+/// Beside the user's configuration: the directory with the tools of MCP servers.
+pub const MCP_TOOLS: &str = "mcp";
+/// Beside the user's configuration: the directory with the logs of runs.
+pub const RUN_LOGS: &str = "runs";
+
+/// The user's configuration, and the files beside it.
+fn private_files(user_file: &Path) -> Vec<PathBuf> {
+    let folder = user_file.parent().unwrap_or_else(|| Path::new("."));
+    if user_file.ends_with("symbolon/config.toml") {
+        return vec![folder.to_path_buf()];
+    }
+    // Another folder may be the project's own: name only our files in it.
+    let beside = [
+        "rosters",
+        RUN_LOGS,
+        MCP_SERVERS,
+        MCP_TOOLS,
+        AGREED_REFERENCES,
+        AGREED_HOSTS,
+    ]
+    .map(|name| folder.join(name));
+    beside.into_iter().chain([user_file.to_path_buf()]).collect()
+}
+
+/// The whole folder of a `symbolon dev` cluster if the identity is its operator's, because more keys are there.
+fn cluster_or_identity(identity: PathBuf) -> PathBuf {
+    dev_folder(&identity).unwrap_or(identity)
+}
+
+/// The identities that a file names.
+fn identities<Format, Api>(
+    config: &ConfigFile<Format, Api>,
+    path: &Path,
+    variables: &Variables,
+) -> impl Iterator<Item = PathBuf> {
+    let folder = path.parent().unwrap_or_else(|| Path::new(""));
+    config
+        .contexts
+        .values()
+        .filter_map(move |entry| Some(folder.join(variables.expand_home(entry.identity.as_ref()?))))
+}
+
+/// The folder of the cluster whose operator has this identity, if it is one that `symbolon dev` made.
+pub fn dev_folder(identity: &Path) -> Option<PathBuf> {
+    let folder = identity.parent()?.parent()?;
+    folder.join(DEV_CLUSTER_FILE).is_file().then(|| folder.to_path_buf())
+}
+
+/// The project file of this folder or the nearest above.
+fn find_project(folder: &Path) -> Option<PathBuf> {
+    folder
+        .ancestors()
+        .map(|above| above.join(PROJECT_FILE))
+        .find(|path| path.is_file())
+}
+
+/// Reads a settings file. A missing file counts as empty, unless it is `needed`.
+pub fn read<T: Default + DeserializeOwned>(
+    path: Option<&Path>,
+    files: &mut Vec<PathBuf>,
+    needed: bool,
+) -> Result<T, Error> {
+    let Some(path) = path else { return Ok(T::default()) };
+    let open = match std::fs::File::open(path) {
+        Ok(open) => open,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !needed => return Ok(T::default()),
+        Err(error) => return Err(file(path, &error)),
+    };
+    let mut bytes = Vec::new();
+    let read = open
+        .take(CONFIG_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| file(path, &error))?;
+    if u64::try_from(read).unwrap_or(u64::MAX) > CONFIG_BYTES_MAX {
+        return Err(local(format!(
+            "{} is larger than {CONFIG_BYTES_MAX} bytes",
+            path.display()
+        )));
+    }
+    files.push(path.to_path_buf());
+    let text = text::decode(&bytes).ok_or_else(|| text::no_text(path))?;
+    toml::from_str(&text).map_err(|error| {
+        let what = format!("{} cannot be used: {}", path.display(), error.message());
+        let line = error
+            .span()
+            .map(|span| text.get(..span.start).unwrap_or_default().matches('\n').count() + 1);
+        let told = match line {
+            Some(line) => local(what).because(format!("line {line} of {}", path.display())),
+            None => local(what),
+        };
+        told.next("correct it; docs/cli.md (Settings) shows such a file")
+    })
+}
+
+fn project_hint(error: Error) -> Error {
+    error.next(format!(
+        "a {PROJECT_FILE} may only set context, output and timeout; define contexts in ~/.config/symbolon/config.toml"
+    ))
+}
+
+/// A context, its identity made relative to the file that defines it.
+fn find_context<Format, Api>(
+    name: &str,
+    user: &ConfigFile<Format, Api>,
+    user_file: &Path,
+    system: &ConfigFile<Format, Api>,
+    system_file: &Path,
+    variables: &Variables,
+) -> Result<ContextEntry, Error> {
+    let known = [(user, user_file), (system, system_file)];
+    let found = known
+        .into_iter()
+        .find_map(|(config, path)| config.contexts.get(name).map(|entry| (entry, path)));
+    let Some((entry, path)) = found else {
+        let names: Vec<&str> = known
+            .iter()
+            .flat_map(|(config, _)| config.contexts.keys().map(String::as_str))
+            .collect();
+        let names = if names.is_empty() {
+            "none is defined".to_owned()
+        } else {
+            format!("defined are {}", names.join(", "))
+        };
+        return Err(local(format!("there is no context '{name}'"))
+            .because(names)
+            .next("symbolon dev, or edit the file"));
+    };
+    let folder = path.parent().unwrap_or_else(|| Path::new(""));
+    Ok(ContextEntry {
+        endpoint: entry.endpoint.clone(),
+        identity: entry
+            .identity
+            .as_ref()
+            .map(|identity| folder.join(variables.expand_home(identity))),
+    })
+}
