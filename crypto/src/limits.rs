@@ -44,9 +44,6 @@ pub const HOLDERS: [u16; 3] = [3, 5, 7];
 /// `state` stores for a session.
 pub const SESSION_DEALINGS_MAX: u32 = 4_096;
 
-/// How long a sealing session may be used, in log time.
-pub const SESSION_AGE_MS_MAX: u64 = 60 * 60 * 1000;
-
 /// The longest Merkle proof that is checked, in hashes: a tree has fewer than 2^63 leaves, and a consistency proof may
 /// have one hash more than the tree's height.
 pub const PROOF_HASHES_MAX: usize = 64;

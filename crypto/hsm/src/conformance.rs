@@ -68,13 +68,6 @@ pub const PROPERTIES: [Property; 16] = [
     ),
 ];
 
-/// Checks every property.
-pub fn check_all(root: &dyn RootOfTrust) {
-    for (_, check) in PROPERTIES {
-        check(root);
-    }
-}
-
 /// A label that no other key uses.
 fn fresh_label(what: &str) -> KeyLabel {
     static NEXT: AtomicU64 = AtomicU64::new(0);

@@ -58,7 +58,6 @@ struct Disk {
 struct Faults {
     sync_delay: Duration,
     fail_syncs: bool,
-    full: bool,
     reserve_used: bool,
     skip_syncs: bool,
 }
@@ -94,12 +93,6 @@ impl Disk {
     fn write(&mut self, ops: Vec<Op>) -> Result<u64, StoreFault> {
         if self.stopped {
             return Err(StoreFault::Stopped);
-        }
-        if self.faults.full {
-            return Err(StoreFault::DiskFull {
-                free_bytes: 0,
-                reserve_bytes: 0,
-            });
         }
         apply(Arc::make_mut(&mut self.visible), &ops);
         self.journal.push_back(ops);
@@ -182,11 +175,6 @@ impl MemoryDisk {
     /// Whether only the reserve is left from now on: the store refuses new data, but no write fails.
     pub fn set_reserve_used(&self, used: bool) {
         lock(&self.disk).faults.reserve_used = used;
-    }
-
-    /// Whether the disk is full to the last byte from now on: writes fail.
-    pub fn set_full(&self, full: bool) {
-        lock(&self.disk).faults.full = full;
     }
 
     /// Whether syncs only pretend from now on. A seeded bug: with it, acknowledged writes are lost in a crash.
@@ -454,11 +442,7 @@ impl Engine for MemoryEngine {
             if disk.stopped {
                 return Err(StoreFault::Stopped);
             }
-            Ok(if disk.faults.full || disk.faults.reserve_used {
-                0
-            } else {
-                u64::MAX
-            })
+            Ok(if disk.faults.reserve_used { 0 } else { u64::MAX })
         })
     }
 
