@@ -1,13 +1,17 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: demo demo-agent demo-mcp demo-logins demo-rotation demo-leases demo-approvals demo-scan demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup fuzz constant-time
+.PHONY: demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
+setup-build:
+	@scripts/setup --build
+
+# The same, and the database servers and clients that tests and the other demos use.
 setup:
 	@scripts/setup
 
 # The main job on real processes: three nodes, three tokens, kill -9, a leak scan. The feature lets the client tell the
 # data key and fragments that the scan looks for; no release build has it.
-demo: setup
+demo: setup-build
 	cargo build -p symbolon-cli -p symbolon-node --bins --features symbolon-cli/evidence
 	target/debug/symbolon demo
 
@@ -16,29 +20,10 @@ demo-agent: setup
 	cargo build -p symbolon-cli -p symbolon-node --bins
 	target/debug/symbolon demo --agent
 
-# An agent with PyPI's MCP client, and npm's GitHub server, neither of which has GitHub's key.
-demo-mcp: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/mcp
-
-# Jobs that read secrets with what their platform gives them, and a machine that joins once.
-demo-logins: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/logins
-
-# A password that changes while a program uses it, and the process that changes it is killed.
-demo-rotation: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/rotation
-
-# Database accounts that end with their programs, from two gateways of which one is killed.
-demo-leases: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/leases
-
-# An agent that waits for a person, a right that ends by itself, and a running program that is suspended.
-demo-approvals: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/approvals
-
-# Keys that lie around are found and moved, and real programs go on.
-demo-scan: build
-	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/scan
+# The demos in scripts/demos: demo-approvals, demo-leases, demo-logins, demo-mcp, demo-rotation and demo-scan.
+# The first lines of each script say what it shows.
+demo-%: scripts/demos/% setup build
+	PATH=$(CURDIR)/target/debug:$$PATH $<
 
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
@@ -54,7 +39,7 @@ demo-regions: setup
 demo-members: build
 	target/debug/symbolon demo --members
 
-build: setup
+build: setup-build
 	cargo build -p symbolon-cli -p symbolon-node --bins
 
 # All programs and tests in one build, so that dependencies are compiled once. These programs can lie, for the tests that
@@ -70,7 +55,7 @@ test: sabotaged
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
-test-clients: build
+test-clients: setup build
 	target/debug/symbolon run --check
 	testing/third-party/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/tools
@@ -86,7 +71,7 @@ soak: sabotaged
 
 # Rotations and leases on versions of servers that this release of Debian does not have, and crashes of real gateways on all.
 # Before that, whether five drivers verify the server of their lease.
-test-servers: build
+test-servers: setup build
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/leases/drivers
 	testing/third-party/rotation/versions
 
@@ -108,7 +93,7 @@ bench: setup
 	target/release/symbolon-bench $(ARGS)
 
 # What `symbolon run --proxy` and `symbolon mcp serve` cost, beside a direct connection.
-bench-proxy: build
+bench-proxy: setup build
 	cargo bench -p symbolon-proxy --bench proxy
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/cost
 
