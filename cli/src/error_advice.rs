@@ -76,7 +76,7 @@ pub(crate) fn advice(code: Code) -> &'static str {
         }
         Code::Internal => "The node's log says more at the same time. Report it.",
         Code::Sealed => {
-            "After a start the node waits for its operators: each runs `symbolon ceremony unseal`. Else its token is absent or refuses: look at the node's log and at its HSM, repair that, then start the node again."
+            "After a start the node waits for its operators: each runs `symbolon ceremony unseal`. Otherwise its HSM token is missing or rejects it: check the node's log and its HSM, and repair the fault. A running node restarts automatically once the token answers; start one that has exited."
         }
         Code::NotFresh => "The node lags behind. If it stays, look at its disk and at its network: `symbolon status`.",
         Code::NoQuorum => {
@@ -168,6 +168,7 @@ pub(crate) fn document() -> String {
         Exit::Usage,
         Exit::LoginNeeded,
         Exit::Denied,
+        Exit::ApprovalPending,
         Exit::Unavailable,
         Exit::NotFound,
         Exit::Conflict,

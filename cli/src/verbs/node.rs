@@ -240,7 +240,7 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
         let region = roster.node(*lost).map_or("REGION", |lost| lost.region.as_str());
         files.push(format!("node-{node}.toml"));
         told.push(format!(
-            "on the new machine, as root, with the package symbolon-node:\n  \
+            "on the new machine, as root, with the package symbolon:\n  \
              symbolon-node setup --node {node} --region {} --address HOST:7601 --cluster '{}' > node-{node}.toml\n  \
              {unseal}systemctl enable --now --no-block symbolon-node",
             printable(region),
