@@ -26,8 +26,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use symbolon_cli_common::failure;
-use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::failure::{self, Error, local};
 use symbolon_cli_common::settings::{Places, Settings, Variables};
 use symbolon_run::child;
 

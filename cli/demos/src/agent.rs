@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rand::distr::{Alphanumeric, SampleString};
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::limits::DEMO_STEP_WITHIN;
 use symbolon_cli_common::settings::write_context;
 use symbolon_devcluster::dump::core_dump;
@@ -79,11 +79,7 @@ pub(super) async fn play() -> Result<u8, Error> {
     }
     let held = world.stage.finish(TITLES.len())?;
     world.cluster.stop_all().await?;
-    Ok(if held {
-        symbolon_cli_common::failure::DONE
-    } else {
-        Exit::Failure as u8
-    })
+    Ok(if held { DONE } else { Exit::Failure as u8 })
 }
 
 /// Step 1.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::limits::{CEREMONY_PAUSE, DEMO_STEP_WITHIN};
 use symbolon_cli_common::settings::write_context;
 #[cfg(feature = "evidence")]
@@ -81,11 +81,7 @@ pub async fn play() -> Result<u8, Error> {
     }
     let held = world.stage.finish(STEPS.len() + 1)?;
     world.cluster.stop_all().await?;
-    Ok(if held {
-        symbolon_cli_common::failure::DONE
-    } else {
-        Exit::Failure as u8
-    })
+    Ok(if held { DONE } else { Exit::Failure as u8 })
 }
 
 async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {

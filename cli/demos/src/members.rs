@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::output::grouped;
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
@@ -73,7 +73,7 @@ pub(super) async fn play() -> Result<u8, Error> {
     }
     let planned = ACCIDENTS.iter().map(|accident| accident.titles.len()).sum();
     Ok(if stage.finish(planned)? {
-        symbolon_cli_common::failure::DONE
+        DONE
     } else {
         Exit::Failure as u8
     })

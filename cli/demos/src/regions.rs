@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::output::{Output, Record};
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
@@ -78,11 +78,7 @@ pub(super) async fn play() -> Result<u8, Error> {
     }
     let held = world.stage.finish(TITLES.len())?;
     world.cluster.stop_all().await?;
-    Ok(if held {
-        symbolon_cli_common::failure::DONE
-    } else {
-        Exit::Failure as u8
-    })
+    Ok(if held { DONE } else { Exit::Failure as u8 })
 }
 
 async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, Endpoint, Identity, Options};
 use symbolon_devcluster::limits::READY_WITHIN;
@@ -124,11 +124,7 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
     if let Some(kept) = kept {
         symbolon_cli_common::output::say(&format!("everything is in {}", kept.display()));
     }
-    Ok(if held {
-        symbolon_cli_common::failure::DONE
-    } else {
-        Exit::Failure as u8
-    })
+    Ok(if held { DONE } else { Exit::Failure as u8 })
 }
 
 /// Step 1.

@@ -8,7 +8,7 @@ use clap::Args;
 use futures::StreamExt;
 use symbolon_cli_common::agree;
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write as write_values};
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::limits::SERVER_TRIED_WITHIN;
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -64,7 +64,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     if found.is_empty() {
         say(&format!("there is no key to take in {}", read.join(", ")));
         tell_of_the_rest(&files, settings);
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let client = connect_for_long(settings).await?;
     let known = servers::all(&settings.user_file)?;
@@ -189,7 +189,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     if floats {
         say("Newer versions of their packages start by themselves. To fix the versions: symbolon mcp update");
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Names lines that may still hold keys, in whatever form.

@@ -25,7 +25,7 @@ mod trial;
 mod update;
 
 use clap::Subcommand;
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::session::outside_of_runs;
 use symbolon_cli_common::settings::Settings;
@@ -80,7 +80,7 @@ pub async fn mcp(verb: Mcp, settings: &Settings) -> Result<u8, Error> {
         Mcp::Remove { name } => remove(&name, settings)?,
         Mcp::Serve(serve) => return serve::serve(&serve, settings).await,
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::limits::CHECKED_WITHIN;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
@@ -291,11 +291,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     settings
         .output
         .list(&records, "none of the known clients is installed")?;
-    Ok(if all_work {
-        symbolon_cli_common::failure::DONE
-    } else {
-        Exit::Failure as u8
-    })
+    Ok(if all_work { DONE } else { Exit::Failure as u8 })
 }
 
 async fn succeeds(words: &[&str]) -> bool {

@@ -5,8 +5,7 @@ use std::ffi::OsString;
 use std::path::Path as FilePath;
 use std::process::Command;
 
-use symbolon_cli_common::dotenv;
-use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::references::{Agreed, PREFIX};

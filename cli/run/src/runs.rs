@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::session::outside_of_runs;
 use symbolon_cli_common::settings::Settings;
@@ -39,7 +39,7 @@ pub fn runs(runs: &Runs, settings: &Settings) -> Result<u8, Error> {
         None => list(settings)?,
         Some(Verb::Show { run }) => show(run.as_deref(), settings)?,
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {

@@ -10,7 +10,7 @@ pub mod known_places;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::settings::{Settings, home};
 use symbolon_proxy::forms::{Forms, Place};
 use symbolon_wire::codes::Exit;
@@ -131,7 +131,7 @@ fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
 /// Shows the findings, and returns the exit code.
 fn exit_code(scan: &Scan, findings: &Findings, settings: &Settings) -> Result<u8, Error> {
     Ok(match findings.show(settings)? || !scan.check {
-        true => symbolon_cli_common::failure::DONE,
+        true => DONE,
         false => Exit::Failure as u8,
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
@@ -88,7 +88,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
         let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|one| rule(one, &set)).collect();
         settings.output.list(&records, &nothing)?;
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     };
     let records = each_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
         allowed(
@@ -107,7 +107,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     }
     let nothing = format!("no policy lets anybody {} {path}", access.action.name());
     settings.output.list(&records, &nothing)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// The principals, and the groups of jobs, that may do this with a secret.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -194,7 +194,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             let now_ms = now_ms()?;
             let records: Vec<Record> = found.principals.iter().map(|one| listed(one, now_ms)).collect();
             settings.output.list(&records, "nobody is registered")?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
         Agent::Remove { agent, saving } => {
             let client = connect(settings).await?;

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::scan::scan;
-use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::FOLLOW_EVERY;
 use symbolon_cli_common::output::{Record, counted, json_line, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
@@ -167,7 +167,7 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 to.display()
             ));
             settings.output.one(&audited(&done))?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
     }
 }
@@ -208,7 +208,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         match scanned {
             Ok(scanned) => audit_search::missing(node, scanned),
             // The reader is gone.
-            Err(_) if closed => return Ok(symbolon_cli_common::failure::DONE),
+            Err(_) if closed => return Ok(DONE),
             Err(error) if stopped => return Err(error),
             Err(error) => {
                 say(&format!(
@@ -227,7 +227,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
             place.display()
         ));
     }
-    Ok(failed.map_or(symbolon_cli_common::failure::DONE, |error| error.code.exit() as u8))
+    Ok(failed.map_or(DONE, |error| error.code.exit() as u8))
 }
 
 async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
@@ -244,7 +244,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
             _ => error,
         })?;
         settings.output.one(&audited(&done))?;
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     if verify.genesis.is_some() {
         return Err(usage("--genesis is for a log or a proof in files").next("add --dir FOLDER or --proof FILE"));
@@ -273,7 +273,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
         }
     }
     settings.output.list(&records, "no log could be verified")?;
-    Ok(worst.map_or(symbolon_cli_common::failure::DONE, |error| error.code.exit() as u8))
+    Ok(worst.map_or(DONE, |error| error.code.exit() as u8))
 }
 
 fn audited(done: &Audited) -> Record {
@@ -335,7 +335,7 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
             say(&format!("warning: node {node}: {}", error.message));
         }
         if !tail.follow {
-            return show_all(&turn.entries, tail.wide, settings).map(|()| symbolon_cli_common::failure::DONE);
+            return show_all(&turn.entries, tail.wide, settings).map(|()| DONE);
         }
         let own = client.identity().principal();
         let others =

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::scan::{Archives, Scanned, Span, scan};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Output, Record, counted, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_for_long;
@@ -235,7 +235,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         settings
             .output
             .list(&by_purpose(&requests, &settings.output)?, NOTHING)?;
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     if settings.output.for_people() {
         let now_ms = now_ms()?;
@@ -245,7 +245,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         let records: Vec<Record> = requests.iter().filter_map(record).collect();
         settings.output.list(&records, NOTHING)?;
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Says that a node's older entries are archived elsewhere.

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use symbolon_cli_common::bulk_write::{self, Item, first_of};
-use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::BATCH_FILE_BYTES_MAX;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
@@ -116,7 +116,7 @@ async fn write_all(writes: &[Write], settings: &Settings) -> Result<u8, Error> {
     }
     settings.output.list(&records, "nothing was written")?;
     match first_of(failures, writes.len()) {
-        None => Ok(symbolon_cli_common::failure::DONE),
+        None => Ok(DONE),
         Some(error) => Err(error),
     }
 }

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Subcommand;
-use symbolon_cli_common::agree;
-use symbolon_cli_common::agree::Signing;
-use symbolon_cli_common::failure::{Error, file, not_empty, usage};
+use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::failure::{DONE, Error, file, not_empty, usage};
 use symbolon_cli_common::output::{Record, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, identity, roster};
@@ -128,7 +127,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             }
         }
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 const LATER_END: &str = "make the command again with a later --expires, and --save FILE --force";
@@ -262,12 +261,12 @@ pub(crate) async fn submit_or_save(
             settings
                 .output
                 .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
-            return Ok(symbolon_cli_common::failure::DONE);
+            return Ok(DONE);
         }
     };
     say(&format!("{}\n  next     {}", change.done, change.next));
     settings.output.one(&submitted(change.record, &done))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Submits a command to the log. One that lets waiting nodes go on is sent to these first.

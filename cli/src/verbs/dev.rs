@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -82,7 +82,7 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     say("\nstopping");
     cluster.stop_all().await?;
     match ended {
-        None => Ok(symbolon_cli_common::failure::DONE),
+        None => Ok(DONE),
         Some(error) => Err(error),
     }
 }

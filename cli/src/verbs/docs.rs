@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap_complete::Shell;
-use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::output::{Output, Record, say, write_all, write_bytes};
 use symbolon_wire::Code;
 
@@ -41,7 +41,7 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
             true => write_all(&document())?,
             false => output.list(&Code::ALL.iter().map(|code| entry(*code)).collect::<Vec<_>>(), "")?,
         }
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     };
     let code = parse(text).ok_or_else(|| {
         usage(format!(
@@ -51,7 +51,7 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
         .next("symbolon explain --all")
     })?;
     output.one(&entry(code))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn entry(code: Code) -> Record {
@@ -79,7 +79,7 @@ pub(crate) fn completions(completions: &Completions, mut command: clap::Command)
     let mut script = Vec::new();
     clap_complete::generate(completions.shell, &mut command, "symbolon", &mut script);
     write_bytes(&script)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
@@ -87,7 +87,7 @@ pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
     std::fs::create_dir_all(&man.folder).map_err(failed)?;
     clap_mangen::generate_to(command, &man.folder).map_err(failed)?;
     say(&format!("the pages are in {}", man.folder.display()));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 #[cfg(test)]

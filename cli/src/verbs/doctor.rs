@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, colour};
+use symbolon_cli_common::failure::{DONE, Error, colour};
 use symbolon_cli_common::limits::{CLOCK_APART_FAIL, CLOCK_APART_WARN};
 use symbolon_cli_common::output::{Format, Record, write_all};
 use symbolon_cli_common::session;
@@ -100,7 +100,7 @@ pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
     Ok(if lines.worst() == Verdict::Fail {
         Exit::Failure as u8
     } else {
-        symbolon_cli_common::failure::DONE
+        DONE
     })
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
@@ -73,7 +73,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         if opened.elapsed() < std::time::Duration::from_secs(2) {
             say("  next     if your editor opens a window, make it wait until you close that: EDITOR='code --wait'");
         }
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     // The settings limit the time for requests, and an editor may be open for hours.
     let client = connect(settings).await?;
@@ -93,7 +93,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         .with("version", put.version)
         .with("log_index", put.index);
     settings.output.one(&record)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// How long a version still lives; 0: it does not expire.

@@ -1,7 +1,7 @@
 //! `history`: the versions of a secret, the state of each, and its author.
 
 use clap::Args;
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, list_beside, secret_path};
@@ -45,7 +45,7 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
             found.latest
         ));
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn line(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::{passphrase, session};
@@ -110,7 +110,7 @@ pub(crate) fn identity(verb: Identity, settings: &Settings) -> Result<u8, Error>
         Identity::Show => {
             let key = session::identity(settings)?;
             settings.output.one(&shown(&key))?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
     }
 }
@@ -138,7 +138,7 @@ fn protect(settings: &Settings) -> Result<u8, Error> {
         "{} opens only with this passphrase now; earlier copies of the file stay as they are",
         path.display()
     ));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, Error> {
@@ -171,7 +171,7 @@ fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, E
         Path::new(&public_path).display()
     ));
     settings.output.one(&shown(&key))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn shown(key: &Key) -> Record {

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use symbolon_cli_common::agree;
-use symbolon_cli_common::agree::Signing;
-use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::session;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file, write_context};
@@ -103,7 +102,7 @@ pub(crate) fn init(init: Init, settings: &Settings) -> Result<u8, Error> {
         Some(Step::Check { roster }) => {
             let draft = load(&roster)?;
             settings.output.one(&shown(&draft)?)?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
     }
 }
@@ -177,7 +176,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     }
     say("every operator and every node must sign it: symbolon init sign, symbolon-node sign-genesis");
     settings.output.one(&shown(&draft)?)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Refuses two spellings of one region, which would count as two independent regions.
@@ -256,7 +255,7 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
         say(&format!("the context {name} is in {}", settings.user_file.display()));
     }
     settings.output.one(&shown(&draft)?)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn load(path: &Path) -> Result<Draft, Error> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_for_long};
@@ -86,7 +86,7 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
                 .issuers;
             let records: Vec<Record> = all.iter().map(|one| listed(&client, one)).collect();
             settings.output.list(&records, "no platform is accepted")?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
         Issuer::Remove { name, saving } => {
             let client = connect(settings).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::output::{Record, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::endpoint;
@@ -215,7 +215,7 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
         .with("identity", joined.file.display().to_string())
         .with("context", name);
     settings.output.one(&record)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// The invitation, from the terminal without an echo, or from standard input: other users see arguments.

@@ -8,7 +8,7 @@ use symbolon_accounts::lease::{Holder, Id, Lender, New, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, Database, database, find};
 use symbolon_cli_common::agree;
-use symbolon_cli_common::failure::{Error, show, usage};
+use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::output::{Record, counted, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_for_long;
@@ -139,7 +139,7 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
         Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
         Leases::Revoke { lease } => revoke(&cluster.client, lease).await,
     }?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::limits::{CLOCK_APART_FAIL, LOOKED_AT_ONCE};
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -71,7 +71,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
             }
         };
         settings.output.list(&records, nothing)?;
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let client = connect(settings).await?;
     let (mut entries, mut after) = (Vec::new(), list.after.clone());
@@ -101,7 +101,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
     if more {
         say(&format!("there are more: --after {after}"));
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// All versions that were written since then. The replicated state has them, so none of a secret that the caller may list
@@ -198,5 +198,5 @@ async fn fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
             "next: store each latest value again (symbolon get PATH | symbolon put PATH -), then symbolon destroy PATH --version N",
         );
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }

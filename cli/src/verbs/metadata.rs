@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, list_beside, secret_path};
@@ -96,7 +96,7 @@ async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     } else {
         settings.output.one(&whole(&path, &found))?;
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn summary(found: &v1::MetadataReply) -> String {
@@ -145,7 +145,7 @@ async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
             .with("metadata_version", done.version)
             .with("log_index", done.index),
     )?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn change(set: &Set) -> Result<MetadataChange, Error> {

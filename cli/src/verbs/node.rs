@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::agree;
-use symbolon_cli_common::agree::Signing;
-use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::output::{Record, grouped, printable, say};
 use symbolon_cli_common::progress::{Steps, while_waiting};
 use symbolon_cli_common::session::{connect_for_long, identity};
@@ -198,7 +197,7 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     }
     if moved == 0 {
         say("every node is where the others look for it");
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let waiting = while_waiting("asking for the next roster", client.successor()).await?;
     let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
@@ -254,7 +253,7 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
         files.join(" ")
     ));
     say(&told.join("\n"));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Whether a roster has these nodes.
@@ -337,7 +336,7 @@ impl Change {
             "saved, nothing is changed yet; {missing} more must sign: symbolon node sign {}",
             path.display()
         ));
-        Ok(symbolon_cli_common::failure::DONE)
+        Ok(DONE)
     }
 
     /// How many operators must still sign.
@@ -446,7 +445,7 @@ async fn follow(client: &Client, version: u64, settings: &Settings) -> Result<u8
     settings
         .output
         .one(&Record::new().with("roster", version).with("unproven", unproven))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// How far the change is; `None` once it is done.

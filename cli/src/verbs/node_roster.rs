@@ -1,7 +1,7 @@
 //! `node accept-roster`: trusts a cluster again that was restored from before a change of nodes.
 
 use symbolon_cli_common::agree;
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::session::{endpoint, roster_file, went_back};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
@@ -11,7 +11,7 @@ pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> 
     let endpoint = endpoint(settings)?;
     let Some((known, shown)) = went_back(settings, &endpoint).await? else {
         say("the cluster shows no earlier roster than this machine knows: nothing to accept");
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     };
     say(&format!(
         "this machine knows {}\nthe cluster shows  {}\n\
@@ -26,7 +26,7 @@ pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> 
     settings
         .output
         .one(&Record::new().with("roster", shown.newest().version))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn describe(roster: &Roster) -> String {

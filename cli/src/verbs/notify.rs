@@ -12,7 +12,7 @@ use serde_json::json;
 use symbolon_audit::events::{Event, Kind, Told};
 use symbolon_audit::follow::{Cursor, Follower};
 use symbolon_audit::webhook::{Format, Undelivered, Webhook};
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::session::connect_for_long;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
@@ -385,5 +385,5 @@ async fn install(
         )
         .await?;
     say(&format!("{unit} runs, and the receiver has taken a first message"));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }

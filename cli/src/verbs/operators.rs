@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use clap::{Args, Subcommand};
 use symbolon_cli_common::agree;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::limits::WOKEN_WITHIN;
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -153,7 +153,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             if settings.output.for_people() {
                 say(&summary(&now));
             }
-            return Ok(symbolon_cli_common::failure::DONE);
+            return Ok(DONE);
         }
         Operator::Add { public, counts, saving } => {
             let new = entry(&Public::load(public)?);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use symbolon_cli_common::agree;
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -70,7 +70,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             settings
                 .output
                 .list(&listed(&set), "no policy: everything would be denied")?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
         Policy::Apply(apply) => {
             let sources = sources(&apply.paths)?;
@@ -91,7 +91,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 }
             }
             if apply.dry_run {
-                return Ok(symbolon_cli_common::failure::DONE);
+                return Ok(DONE);
             }
             let files: Vec<String> = sources.iter().map(|source| source.name.clone()).collect();
             let version = current.version.saturating_add(1);
@@ -123,7 +123,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 for source in &current.sources {
                     write_all(&format!("// {}\n{}\n", source.name, source.text.trim_end()))?;
                 }
-                return Ok(symbolon_cli_common::failure::DONE);
+                return Ok(DONE);
             }
             let set = in_force(&current)?;
             say(&format!(
@@ -132,7 +132,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 hex::encode(&current.hash)
             ));
             settings.output.list(&listed(&set), "no policy: everything is denied")?;
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
     }
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use symbolon_audit::labels::decision;
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::limits::{PROOF_FILE_BYTES_MAX, PROVEN_WITHIN};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -101,7 +101,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             if prove.to.is_none() {
                 say("--to FILE keeps the proof; to verify it, the genesis hash is enough");
             }
-            Ok(symbolon_cli_common::failure::DONE)
+            Ok(DONE)
         }
     }
 }
@@ -142,7 +142,7 @@ pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<
     })?;
     let records: Vec<Record> = proven.iter().map(record).collect();
     settings.output.list(&records, "nothing was proven")?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn read(path: &Path) -> Result<String, Error> {

@@ -12,15 +12,14 @@ use clap::Args;
 use serde_json::Value;
 use symbolon_cli_common::bulk_write::first_of;
 use symbolon_cli_common::dotenv;
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::names::variable;
 use symbolon_cli_common::output::{Record, say, write_bytes};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{list_beside, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{parse_lifetime, ttl_ms};
-use symbolon_cli_common::values;
-use symbolon_cli_common::values::Source;
+use symbolon_cli_common::values::{self, Source};
 use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::{Level, Opened, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
@@ -170,7 +169,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
             .with("log_index", done.index)
             .with("record_hash", hex::encode(done.record_hash)),
     )?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Parses the path of a write. Errors do not quote invalid parts: some users write `put path=value` or `put value`.
@@ -312,10 +311,10 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
         let written = create.and_then(|mut new| new.write_all(opened.value.expose()).and_then(|()| new.sync_all()));
         written.map_err(|error| file(out, &error))?;
         say(&format!("version {} of {path} is in {}", opened.version, out.display()));
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     write_value(&opened, path.as_str(), settings)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Values as a `.env` file: all or none.
@@ -405,7 +404,7 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
         return Err(error);
     }
     lines.iter().try_for_each(|line| write_bytes(line.as_bytes()))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// The texts in JSON that are no everyday words: programs read them one by one.
@@ -460,10 +459,7 @@ async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
         }
     }
     match first_of(failures, paths.len()) {
-        None => settings
-            .output
-            .list(&records, "")
-            .map(|()| symbolon_cli_common::failure::DONE),
+        None => settings.output.list(&records, "").map(|()| DONE),
         Some(error) => Err(error),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -60,7 +60,7 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
         Err(error) if error.code == Code::Denied => {}
         Err(error) => say(&format!("warning: whether passwords are overdue: {}", error.message)),
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Prints the table and the warnings; returns how many nodes serve.

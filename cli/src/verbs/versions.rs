@@ -1,6 +1,6 @@
 //! Versions of a secret: `delete` hides them, `undelete` shows them again, `destroy` destroys them for good.
 
-use symbolon_cli_common::failure::{local, usage};
+use symbolon_cli_common::failure::{DONE, local, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
@@ -128,7 +128,7 @@ fn told(done: Result<Submitted, Error>, path: &Path, what: &str, settings: &Sett
             .with("path", path.to_string())
             .with("log_index", done.index),
     )?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Asks on a terminal; elsewhere `--yes` is needed.

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use clap::Args;
 use serde_json::Value;
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_for_long, secret_path};
@@ -70,7 +70,7 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     if let Some(position) = position {
         say(&format!("ended; to go on: symbolon watch {path} --after {position}"));
     }
-    ended.map(|_| symbolon_cli_common::failure::DONE)
+    ended.map(|_| DONE)
 }
 
 /// Refuses a position that the log has not reached: nothing would be reported until then.

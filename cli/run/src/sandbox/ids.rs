@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getegid, geteuid};
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 
 use crate::child::OURSELVES;
 
@@ -68,7 +68,7 @@ pub(crate) fn map(words: &[OsString]) -> Result<u8, Error> {
         fs::write(of_process.join("gid_map"), groups.as_encoded_bytes())
     };
     write().map_err(|error: io::Error| local(format!("the ids of a new user namespace: {error}")))?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, send, socket_with};
 use serde::{Deserialize, Serialize};
-use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::failure::{DONE, Error, local};
 
 use super::sockets;
 use crate::child::OURSELVES;
@@ -122,7 +122,7 @@ pub(crate) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
             .stderr(Stdio::null())
             .spawn()
             .map_err(failed)?;
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let asking = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?;
     let mut asking = UnixStream::from(asking);
@@ -131,7 +131,7 @@ pub(crate) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
         let socket = socket.map_err(|error| failed(error.into()))?;
         sockets::send(&asking, &[socket.as_fd()]).map_err(failed)?;
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Sends a message and checks the kernel's answer.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
@@ -134,7 +134,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         ));
     }
     if allow.dry_run {
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     made.may_write(MADE_BY)?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;

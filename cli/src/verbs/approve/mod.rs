@@ -5,7 +5,7 @@ mod requests;
 use std::time::Duration;
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_for_long, secret_path};
@@ -91,9 +91,7 @@ pub(crate) async fn approve(asked: &Approve, settings: &Settings) -> Result<u8, 
         None if asked.follow => requests::follow(&client, settings).await,
         None => requests::list(&client, settings).await,
     };
-    upgrade::explained(&client, done)
-        .await
-        .map(|()| symbolon_cli_common::failure::DONE)
+    upgrade::explained(&client, done).await.map(|()| DONE)
 }
 
 async fn decide(

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use symbolon_cli_common::agree;
-use symbolon_cli_common::failure::{Error, file, local, not_empty, usage};
+use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::limits::CEREMONY_PAUSE;
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -158,7 +158,7 @@ async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error
         say(&format!(
             "next: send {file} to these, one after the other: {others}\n      each runs {next}"
         ));
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let nodes = while_waiting("giving the keys to every node", unsealer.visit_all(Some(&keys))).await;
     let done = report(&unsealer, &nodes, settings)?;
@@ -421,11 +421,7 @@ fn report(unsealer: &Unsealer, nodes: &[Visited], settings: &Settings) -> Result
     settings
         .output
         .list(&shown.collect::<Vec<_>>(), "the roster has no nodes")?;
-    Ok(if failed {
-        Exit::Unavailable as u8
-    } else {
-        symbolon_cli_common::failure::DONE
-    })
+    Ok(if failed { Exit::Unavailable as u8 } else { DONE })
 }
 
 fn reason(error: &Error) -> String {

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Read as _};
 use bip39::{Language, Mnemonic};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
-use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::output::{Record, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::unsealer;
@@ -47,7 +47,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
         keys.needed,
         keys.holders.len()
     ));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Reads the words of a share, and names its holder.
@@ -62,7 +62,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         .with("generation", keys.generation)
         .with("needed", format!("{} of {}", keys.needed, keys.holders.len()));
     settings.output.one(&record)?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// The newest keys, by generation: they open the nodes, or will do so.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{endpoint, identity};
@@ -135,7 +135,7 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
         say(&format!(
             "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {verb}"
         ));
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, asked.no_sandbox)?;
     sandbox.iter().try_for_each(create_programs_folder)?;
@@ -177,5 +177,5 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
             systemd.command()
         ));
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }

@@ -3,8 +3,7 @@
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use symbolon_cli_common::dotenv;
-use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::{Error, file, local, usage};
 use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
 use symbolon_cli_common::settings::{Readers, replace_file};

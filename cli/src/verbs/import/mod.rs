@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use clap::Args;
 use symbolon_cli_common::agree;
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_for_long;
@@ -66,14 +66,10 @@ pub(crate) struct Import {
 pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     match &import.source {
         Some(file) if import.moves => {
-            return moving::move_keys(import, file, settings)
-                .await
-                .map(|()| symbolon_cli_common::failure::DONE);
+            return moving::move_keys(import, file, settings).await.map(|()| DONE);
         }
         Some(file) if import.undo => {
-            return moving::undo(file, settings)
-                .await
-                .map(|()| symbolon_cli_common::failure::DONE);
+            return moving::undo(file, settings).await.map(|()| DONE);
         }
         _ => {}
     }
@@ -108,7 +104,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     let others = access.as_ref().map_or(0, Access::count);
     if writes + others == 0 {
         say("nothing to write: all of it is there");
-        return Ok(symbolon_cli_common::failure::DONE);
+        return Ok(DONE);
     }
     if !import.yes {
         let access = if others == 0 { "" } else { ", and policies and agents" };
@@ -125,7 +121,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         counted(writes, "secret", "secrets"),
         items.len() - writes
     ));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 fn show(items: &[Item], changes: &[Change], settings: &Settings) -> Result<(), Error> {

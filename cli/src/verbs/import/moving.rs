@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
-use symbolon_cli_common::dotenv;
-use symbolon_cli_common::dotenv::Variable;
+use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{Record, counted, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;

@@ -7,13 +7,12 @@ use symbolon_accounts::address::Address;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, DATABASES, Database};
 use symbolon_accounts::server::log_in;
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::values;
-use symbolon_cli_common::values::{Hidden, Source};
+use symbolon_cli_common::values::{self, Hidden, Source};
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::rights::Rights;
 use symbolon_gateway::roles::{Gateways, path_of};
@@ -204,7 +203,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         add.name
     ));
     say_next(&next);
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Writes the record in which a database's gateways enter themselves. One that runs already sees the change.
@@ -256,7 +255,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
         }
     }
     settings.output.list(&all, "no database yet: symbolon database add")?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
@@ -288,5 +287,5 @@ async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
         "  next     let its admin lock {}; to drop it may take rights from the accounts that it made",
         database.user
     ));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }

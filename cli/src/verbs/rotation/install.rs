@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
 
@@ -41,5 +41,5 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
     say(&format!(
         "  next     {systemctl} daemon-reload && {systemctl} enable --now {TIMER}{linger}"
     ));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }

@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{By, Rotation, change, database, rotation, rotation_path};
 use symbolon_accounts::turn::{Asked, Outcome, Step, Taken, add, add_program, run};
-use symbolon_cli_common::failure::{Error, show, usage};
+use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
@@ -203,7 +203,7 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
         ));
     }
     say_next(&next);
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// The logins that rotate already.
@@ -281,7 +281,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     settings
         .output
         .list(&records, "nothing rotates yet: symbolon rotation add")?;
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
@@ -314,7 +314,7 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
         Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(until_ms, asked.now_ms))),
         outcome => say(&ended(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
     }
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 /// Notes which versions have leaked. Programs under `run --restart` then start anew at once, since their login works no more.
@@ -333,7 +333,7 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
     }
     Ok(match all.iter().any(|(_, one)| !one.paused && one.held_up.is_some()) {
         true => Exit::Failure as u8,
-        false => symbolon_cli_common::failure::DONE,
+        false => DONE,
     })
 }
 
@@ -344,7 +344,7 @@ async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Erro
     change(&cluster, path.as_str(), set).await.map_err(failed)?;
     retell(&cluster).await?;
     say(&format!("{path}: {}", if paused { "paused" } else { "goes on" }));
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
 
 async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
@@ -380,5 +380,5 @@ async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
         By::Program { .. } => say(&format!("{path} keeps its value")),
     }
     say_next(&next);
-    Ok(symbolon_cli_common::failure::DONE)
+    Ok(DONE)
 }
