@@ -78,7 +78,7 @@ impl Change {
 
 /// Two clusters keep one moment some seconds apart, and a long import takes its time.
 const SAME_MOMENT_MS: u64 = 60_000;
-/// Written before the remaining lifetimes are computed anew.
+/// How many secrets are written in one batch. The remaining TTLs are computed again for each batch.
 const WRITTEN_AT_ONCE: usize = 256;
 
 /// Refuses what could not be written, before anything is.
@@ -89,17 +89,17 @@ pub fn check(items: &[Item]) -> Result<(), Error> {
         return Err(usage(format!("two values would both be {one}")).next("rename one of them in the source"));
     }
     if let Some(item) = items.iter().find(|item| item.value.len() > VALUE_BYTES_MAX) {
-        let told = format!(
+        let message = format!(
             "the value for {} has {} bytes, and a secret at most {VALUE_BYTES_MAX}",
             item.path,
             item.value.len()
         );
-        return Err(Error::new(Code::TooLarge, told).next("leave it out of the source"));
+        return Err(Error::new(Code::TooLarge, message).next("leave it out of the source"));
     }
     let bytes: usize = items.iter().map(|item| item.value.len()).sum();
     if bytes > IMPORT_BYTES_MAX {
-        let told = format!("these are {bytes} bytes, and one import takes {IMPORT_BYTES_MAX}");
-        return Err(Error::new(Code::TooLarge, told).next("import one folder after the other"));
+        let message = format!("these are {bytes} bytes, and one import takes {IMPORT_BYTES_MAX}");
+        return Err(Error::new(Code::TooLarge, message).next("import one folder after the other"));
     }
     match items.is_empty() {
         true => Err(usage("there is nothing to import")),

@@ -58,10 +58,10 @@ pub fn identity(
         return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
     }
     let path = settings.identity.as_deref().ok_or_else(|| {
-        let told = local("no identity is chosen").because("neither --identity nor the context names a file");
+        let missing = local("no identity is chosen").because("neither --identity nor the context names a file");
         match symbolon_client::tokens::missing() {
-            Some(next) => told.because("the platform gave this job no token").next(next),
-            None => told.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
+            Some(next) => missing.because("the platform gave this job no token").next(next),
+            None => missing.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
     })?;
     let mut tokens = None;

@@ -337,11 +337,11 @@ pub fn read<T: Default + DeserializeOwned>(
         let line = error
             .span()
             .map(|span| text.get(..span.start).unwrap_or_default().matches('\n').count() + 1);
-        let told = match line {
+        let invalid = match line {
             Some(line) => local(what).because(format!("line {line} of {}", path.display())),
             None => local(what),
         };
-        told.next("correct it; docs/cli.md (Settings) shows such a file")
+        invalid.next("correct it; docs/cli.md (Settings) shows such a file")
     })
 }
 

@@ -152,7 +152,7 @@ async fn replace(cluster: &Arc<Cluster>, (operator, reader): (&Operator, &Agent)
     // A client finds new nodes through those that it knows, before these are gone too.
     let is_unknown = |node: &u16| reader.client().roster().node(*node).is_none();
     while joining.iter().any(is_unknown) {
-        // It is only to look who is there.
+        // The call makes the client look for new nodes; its result does not matter.
         let _ = reader.client().successor().await;
         tokio::time::sleep(FOUND_WITHIN / 10).await;
     }
