@@ -1,4 +1,5 @@
-//! Nodes are stopped at any moment after operators have opened them. Their audit logs stay valid.
+//! The moments after operators have unsealed a node: it refuses no connection, and its audit log stays valid if it is
+//! stopped.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,21 @@ use crate::on_a_cluster::{World, text};
 const SOON: Duration = Duration::from_secs(30);
 
 impl World {
+    /// A cluster whose nodes need both operators after a restart.
+    async fn with_unseal_keys() -> Self {
+        let spec = Spec {
+            operators: 2,
+            unseal: "quorum",
+            ..Spec::default()
+        };
+        let world = Self::with(spec).await;
+        world.ok(&["policy", "apply", "policies"]);
+        world.both(&["ceremony", "init", "keys.ceremony"]);
+        world.both(&["ceremony", "unseal"]);
+        world.wait_for_replication();
+        world
+    }
+
     /// Both operators take part in a ceremony, at the nodes that run.
     fn both(&self, words: &[&str]) {
         for operator in ["op-1", "op-2"] {
@@ -42,16 +58,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() {
-    let spec = Spec {
-        operators: 2,
-        unseal: "quorum",
-        ..Spec::default()
-    };
-    let mut world = World::with(spec).await;
-    world.ok(&["policy", "apply", "policies"]);
-    world.both(&["ceremony", "init", "keys.ceremony"]);
-    world.both(&["ceremony", "unseal"]);
-    world.wait_for_replication();
+    let mut world = World::with_unseal_keys().await;
     for node in 1..=3 {
         world.cluster.kill(node).unwrap();
     }
@@ -88,4 +95,27 @@ async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() 
     world.ok(&["audit", "verify"]);
     let status = world.run(&["status"]);
     assert!(!text(&status.stderr).contains("audit log"), "{}", text(&status.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_just_unsealed_refuses_no_connection() {
+    let mut world = World::with_unseal_keys().await;
+    world.cluster.kill(1).unwrap();
+    world.cluster.start(1).unwrap();
+    world.until(1, "\"sealed\"").await;
+    world.both(&["ceremony", "unseal"]);
+
+    // On a busy machine the node may answer too late, but it never turns the operator away.
+    let (identity, start) = (world.cluster.paths().identity("op-1"), Instant::now());
+    loop {
+        let mut unseal = world.command(&identity, &["ceremony", "unseal", "--plain"]);
+        let output = unseal.output().unwrap();
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(!printed.contains("refused to accept"), "{printed}");
+        if output.status.success() {
+            assert!(printed.contains("all 3 nodes are open"), "{printed}");
+            break;
+        }
+        assert!(start.elapsed() < SOON, "{printed}");
+    }
 }

@@ -9,8 +9,8 @@ use crate::token::{random_secret, rng};
 use crate::unseal::{self, Unsealing};
 use bytes::Bytes;
 use prost::Message;
-use quinn::Incoming;
-use std::net::UdpSocket;
+use quinn::{Endpoint, Incoming};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::sign::SigningKey;
@@ -19,10 +19,15 @@ use symbolon_wire::frame::{ALPN_UNSEAL, CLOSED_SEALED};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 /// Simultaneous connections of clients that are not operators. The newest always gets a place, so that a flood keeps no
 /// operator out.
 const STRANGERS_MAX: usize = 256;
+/// Once the node is open, connections get this long to finish: the operator who opened it still needs the answer.
+const FINISH_WITHIN: Duration = Duration::from_millis(500);
+/// Time for sending the packets that close those connections.
+const CLOSE_WITHIN: Duration = Duration::from_millis(10);
 
 /// Waits until enough operators have given their parts; returns false if the node must stop instead. The open node goes
 /// on with `socket`.
@@ -54,6 +59,7 @@ pub(crate) async fn wait(
     });
     let strangers = Crowd::new(STRANGERS_MAX, STRANGERS_MAX);
     let mut sealed = unsealing.sealed.subscribe();
+    let mut visits = JoinSet::new();
     loop {
         let waits = sealed.borrow_and_update().clone();
         let Some(waits) = waits else { break };
@@ -65,6 +71,8 @@ pub(crate) async fn wait(
             tokio::select! {
                 _ = sealed.changed() => break,
                 () = stop.ordered() => return Ok(false),
+                // Frees finished tasks. A panic in one has been reported.
+                Some(_) = visits.join_next() => {}
                 incoming = endpoint.accept() => if let Some(incoming) = incoming {
                     let (held, wanted) = oneshot::channel();
                     let (place, displaced) = strangers.enter(SlotOwner::at(incoming.remote_address().ip()), held);
@@ -73,7 +81,7 @@ pub(crate) async fn wait(
                         let _ = displaced.send(());
                     }
                     let visit = visit(incoming, place, Arc::clone(unsealing), hello.clone(), waits.clone());
-                    tokio::spawn(async move {
+                    visits.spawn(async move {
                         tokio::select! {
                             () = visit => {}
                             // If an operator gives the place back, nothing is sent here, and the connection stays.
@@ -89,14 +97,26 @@ pub(crate) async fn wait(
         // The port is free once the task has ended; its cancellation is expected.
         let _ = health.await;
     }
-    // First, the operator who opened the node must get the answer.
-    let _ = tokio::time::timeout(Duration::from_millis(500), endpoint.wait_idle()).await;
-    endpoint.close(0_u32.into(), b"open");
-    let _ = tokio::time::timeout(Duration::from_millis(500), endpoint.wait_idle()).await;
-    // Unfinished connections are kept for a while, and would take packets that are meant for the open node.
-    let elsewhere = UdpSocket::bind((std::net::Ipv4Addr::LOCALHOST, 0)).map_err(RunError::Runtime)?;
-    endpoint.rebind(elsewhere).map_err(RunError::Runtime)?;
+    release_socket(endpoint, visits).await.map_err(RunError::Runtime)?;
     Ok(true)
+}
+
+/// Ends the sealed node's connections, and stops reading from its socket.
+///
+/// A client that connects meanwhile must reach the open node: its packets wait in the socket, or it sends them again. So
+/// the endpoint is not closed, because a closed endpoint refuses new connections.
+async fn release_socket(endpoint: Endpoint, mut visits: JoinSet<()>) -> std::io::Result<()> {
+    let finished = async { while visits.join_next().await.is_some() {} };
+    // Connections that take longer are closed when their tasks are dropped.
+    let _ = tokio::time::timeout(FINISH_WITHIN, finished).await;
+    visits.shutdown().await;
+    let _ = tokio::time::timeout(CLOSE_WITHIN, endpoint.wait_idle()).await;
+    // The endpoint lives on while its connections drain, and would take packets that are meant for the open node. It
+    // also keeps reading from its previous socket, so it has to be moved twice.
+    for _ in 0..2 {
+        endpoint.rebind(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?)?;
+    }
+    Ok(())
 }
 
 async fn visit(
