@@ -75,6 +75,8 @@ pub type Done = Box<dyn FnOnce(Result<(), StoreFault>) + Send>;
 pub enum Durability {
     /// After a sync.
     Synced,
+    /// After a sync, which the store may delay for a few milliseconds so that a later submission shares it.
+    SyncedSoon,
     /// Once written; it becomes durable with the next sync at the latest.
     Lazy,
 }

@@ -29,6 +29,15 @@ pub enum AuditMode {
     Buffered,
 }
 
+/// When appended leaves are synced.
+#[derive(Clone, Copy)]
+pub(crate) enum Urgency {
+    /// At once.
+    Now,
+    /// Within a few milliseconds, together with another write if one comes.
+    Soon,
+}
+
 /// The audit log of one node.
 pub(crate) struct NodeAudit {
     log: symbolon_store::AuditLog,
@@ -177,6 +186,35 @@ impl NodeAudit {
         Ok(hashes(&self.log.inclusion(index, size)?))
     }
 
+    /// Appends leaves, and returns the index of the first.
+    pub(crate) async fn append_leaves(&self, leaves: &[Bytes], urgency: Urgency) -> Result<u64, AuditFailed> {
+        let failed = |fault: StoreFault| AuditFailed {
+            reason: fault.to_string(),
+        };
+        #[cfg(feature = "sabotage")]
+        if crate::sabotage::drops_leaves() {
+            return Ok(self.log.size());
+        }
+        let leaves: Vec<Vec<u8>> = leaves.iter().map(|leaf| leaf.to_vec()).collect();
+        match self.mode {
+            AuditMode::Durable => {
+                let appended = match urgency {
+                    Urgency::Now => self.log.append(&leaves),
+                    Urgency::Soon => self.log.append_soon(&leaves),
+                };
+                let appended = appended.map_err(failed)?;
+                let first = appended.first;
+                appended.durable().await.map_err(failed)?;
+                Ok(first)
+            }
+            AuditMode::Buffered => {
+                let first = self.log.write(&leaves).map_err(failed)?;
+                self.sync_soon();
+                Ok(first)
+            }
+        }
+    }
+
     /// Schedules one sync for everything written until it begins.
     fn sync_soon(&self) {
         if self.sync_awaited.swap(true, Ordering::AcqRel) {
@@ -220,26 +258,6 @@ fn hashes(proof: &[Hash]) -> Vec<Bytes> {
 
 impl AuditLog for NodeAudit {
     async fn append(&self, leaves: Vec<Bytes>) -> Result<u64, AuditFailed> {
-        let failed = |fault: StoreFault| AuditFailed {
-            reason: fault.to_string(),
-        };
-        #[cfg(feature = "sabotage")]
-        if crate::sabotage::drops_leaves() {
-            return Ok(self.log.size());
-        }
-        let leaves: Vec<Vec<u8>> = leaves.into_iter().map(|leaf| leaf.to_vec()).collect();
-        match self.mode {
-            AuditMode::Durable => {
-                let appended = self.log.append(&leaves).map_err(failed)?;
-                let first = appended.first;
-                appended.durable().await.map_err(failed)?;
-                Ok(first)
-            }
-            AuditMode::Buffered => {
-                let first = self.log.write(&leaves).map_err(failed)?;
-                self.sync_soon();
-                Ok(first)
-            }
-        }
+        self.append_leaves(&leaves, Urgency::Now).await
     }
 }

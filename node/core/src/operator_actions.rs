@@ -1,12 +1,12 @@
 //! Entries that a node adds to its audit log afterwards: changes of secrets and operators' changes, once they are applied,
 //! and the unsealing of the node. A sealed node has no audit log open.
 
+use crate::audit::Urgency;
 use crate::member::Member;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use symbolon_crypto::Hash;
-use symbolon_custody::gate::{AuditLog, Scene};
 use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
@@ -27,8 +27,10 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 /// Most entries that share one sync.
 const BATCH_MAX: usize = 1_024;
-/// Pause after a batch that was not full, so that a stream of writes causes few syncs.
-const BATCH_PAUSE: Duration = Duration::from_millis(50);
+/// Pause after a batch that was not full, so that a stream of writes causes few appends.
+const BATCH_PAUSE: Duration = Duration::from_millis(30);
+/// Random bytes in each entry, which keep others from guessing it from its hash.
+const SALT_BYTES: usize = 16;
 
 /// Actions that wait for the audit log. A member that ends leaves them to the next one of its boot.
 #[derive(Clone)]
@@ -56,10 +58,12 @@ pub(crate) async fn work(member: Arc<Member>, Deeds(deeds): Deeds) {
     let mut deeds = deeds.lock_owned().await;
     let Queue { came, batch } = &mut *deeds;
     while !batch.is_empty() || came.recv_many(batch, BATCH_MAX).await > 0 {
-        record(&member, batch).await;
         // Plain writes are no news for approvers and `notify`.
         let is_news = |deed: &v1::AuditLeaf| deed.version == 0 || !deed.policies.is_empty();
         let (has_news, was_full) = (batch.iter().any(is_news), batch.len() == BATCH_MAX);
+        // Several plain writes suggest that more will follow, whose sync these entries can share.
+        let can_wait = batch.len() > 1 && !has_news && !was_full;
+        record(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
         batch.clear();
         if has_news {
             member.rights.announce();
@@ -70,43 +74,44 @@ pub(crate) async fn work(member: Arc<Member>, Deeds(deeds): Deeds) {
     }
 }
 
-async fn record(member: &Arc<Member>, batch: &[v1::AuditLeaf]) {
-    let encode = |deed: &v1::AuditLeaf| match member.on_scene(|scene, _| placed(scene, deed.clone())) {
-        Ok(leaf) => Some(audit::encode(&leaf)),
-        Err(error) => {
-            let what = format!("{} {}", deed.action, deed.resource);
-            tracing::error!(reason = error.message, what, "a change is missing in the audit log");
-            None
-        }
-    };
-    let leaves: Vec<Bytes> = batch.iter().filter_map(encode).collect();
-    if leaves.is_empty() {
-        return;
-    }
-    let mut told = false;
-    // A node whose disk is nearly full still applies changes. It records them once there is room.
-    while let Err(failed) = member.audit.append(leaves.clone()).await {
-        if !std::mem::replace(&mut told, true) {
-            tracing::error!(reason = failed.reason, "changes wait for the audit log");
+/// Appends the entries, and tries again until it succeeds. For example, a node whose disk is nearly full still applies
+/// changes, and records them once there is room.
+async fn record(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
+    let mut is_reported = false;
+    while let Err(reason) = append(member, batch, urgency).await {
+        if !std::mem::replace(&mut is_reported, true) {
+            tracing::error!(reason, "changes wait for the audit log");
         }
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-/// Completes the entry with what only the running node knows.
-fn placed(scene: &Scene<'_>, deed: v1::AuditLeaf) -> v1::AuditLeaf {
-    let (log_time_ms, state_index) = match deed.state_index {
-        0 => (scene.log_time_ms, scene.state_index),
-        index => (deed.log_time_ms, index),
+/// Completes the entries with what only the running node knows, and appends them.
+///
+/// This reads no records. Entries arrive while their changes are still being applied, and a reader of records would have
+/// to wait for that, or fail.
+async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> Result<(), String> {
+    let mut salts = vec![0; batch.len() * SALT_BYTES];
+    let filled = member.host.random(&mut salts);
+    filled.map_err(|reason| format!("the operating system gives no randomness: {reason}"))?;
+    let published = member.shown.load_full();
+    let encode = |(entry, salt): (&v1::AuditLeaf, &[u8])| {
+        let (log_time_ms, state_index) = match entry.state_index {
+            0 => (published.log_time_ms, published.applied),
+            index => (entry.log_time_ms, index),
+        };
+        audit::encode(&v1::AuditLeaf {
+            salt: Bytes::copy_from_slice(salt),
+            node: member.node.into(),
+            boot_counter: member.boot.signer.boot_counter,
+            log_time_ms,
+            state_index,
+            ..entry.clone()
+        })
     };
-    v1::AuditLeaf {
-        salt: Bytes::copy_from_slice(&scene.salt),
-        node: scene.node.into(),
-        boot_counter: scene.boot_counter,
-        log_time_ms,
-        state_index,
-        ..deed
-    }
+    let leaves: Vec<Bytes> = batch.iter().zip(salts.chunks(SALT_BYTES)).map(encode).collect();
+    let appended = member.audit.append_leaves(&leaves, urgency).await;
+    appended.map(|_| ()).map_err(|failed| failed.reason)
 }
 
 /// Log index and log time of a change.

@@ -315,11 +315,24 @@ impl AuditLog {
     /// [`StoreFault::DiskFull`] if there is no room; the log stays usable. [`StoreFault::TooLarge`] for a leaf beyond
     /// [`LEAF_BYTES_MAX`]. [`StoreFault::Stopped`] after a failed append.
     pub fn append(&self, leaves: &[Vec<u8>]) -> Result<Appended, StoreFault> {
+        self.enqueue(leaves, Durability::Synced)
+    }
+
+    /// Like [`AuditLog::append`], for leaves that no request waits for: they may wait a few milliseconds to share the
+    /// sync of another write.
+    ///
+    /// # Errors
+    /// As [`AuditLog::append`].
+    pub fn append_soon(&self, leaves: &[Vec<u8>]) -> Result<Appended, StoreFault> {
+        self.enqueue(leaves, Durability::SyncedSoon)
+    }
+
+    fn enqueue(&self, leaves: &[Vec<u8>], durability: Durability) -> Result<Appended, StoreFault> {
         self.takes(leaves)?;
         let _in_order = lock(&self.shared.order);
         let Grown { first, size, ops, full } = self.grow(leaves)?;
         let (sender, durable) = oneshot::channel();
-        self.land(ops, size, full, sender);
+        self.land(ops, durability, size, full, sender);
         Ok(Appended { first, size, durable })
     }
 
@@ -360,7 +373,7 @@ impl AuditLog {
                 }
                 tree.size
             };
-            self.land(Vec::new(), size, Vec::new(), sender);
+            self.land(Vec::new(), Durability::Synced, size, Vec::new(), sender);
         }
         durable.await.unwrap_or(Err(StoreFault::Stopped))
     }
@@ -391,7 +404,14 @@ impl AuditLog {
     }
 
     /// Queues the writes that make the log `size` leaves long, and reports to `durable` once they are durable.
-    fn land(&self, ops: Vec<Op>, size: u64, full: Vec<TilePlace>, durable: oneshot::Sender<Result<(), StoreFault>>) {
+    fn land(
+        &self,
+        ops: Vec<Op>,
+        durability: Durability,
+        size: u64,
+        full: Vec<TilePlace>,
+        durable: oneshot::Sender<Result<(), StoreFault>>,
+    ) {
         let shared = Arc::clone(&self.shared);
         let done = Box::new(move |result: Result<(), StoreFault>| {
             let result = shared.landed(size, &full, result);
@@ -400,7 +420,7 @@ impl AuditLog {
             // The caller may have given up; the leaves count all the same.
             let _ = durable.send(result);
         });
-        self.shared.store.engine.submit(ops, Durability::Synced, done);
+        self.shared.store.engine.submit(ops, durability, done);
     }
 
     fn prepare(&self, tree: &mut Tree, leaves: &[Vec<u8>]) -> Result<(Vec<Op>, Vec<TilePlace>), StoreFault> {

@@ -385,8 +385,9 @@ impl Engine for MemoryEngine {
     fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
         let outcome = self.with(|disk| {
             let written = disk.write(ops)?;
-            let waits = durability == Durability::Synced && !disk.faults.sync_delay.is_zero();
-            if durability == Durability::Synced && !waits {
+            let needs_sync = durability != Durability::Lazy;
+            let waits = needs_sync && !disk.faults.sync_delay.is_zero();
+            if needs_sync && !waits {
                 disk.sync(written)?;
             }
             Ok(waits)

@@ -300,3 +300,27 @@ async fn on_rocksdb_groups_of_appends_share_syncs_and_survive() {
     let store = open(directory.path(), 1);
     assert_eq!(store.audit().unwrap().verify().unwrap(), tree(1100).root());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaves_that_can_wait_share_the_next_sync_or_get_their_own() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path(), 1);
+    let log = store.audit().unwrap();
+
+    // Nothing else is written, so the leaf gets its own sync, and is not reported as durable before it.
+    let before = store.syncs();
+    log.append_soon(&[leaf(0)]).unwrap().durable().await.unwrap();
+    assert_eq!((store.syncs() - before, log.size()), (1, 1));
+
+    let before = store.syncs();
+    for pair in 0..50 {
+        let waiting = log.append_soon(&[leaf(1 + 2 * pair)]).unwrap();
+        // Lets the store write the first leaf alone.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        append(&log, 2 + 2 * pair, 1).await;
+        waiting.durable().await.unwrap();
+    }
+    let syncs = store.syncs() - before;
+    assert!(syncs < 90, "50 pairs of appends took {syncs} syncs");
+    assert_eq!(log.verify().unwrap(), tree(101).root());
+}

@@ -1,7 +1,7 @@
 //! More operations on secrets, on real processes: metadata, history, a maximum number of versions, and writes that name
 //! the version they follow.
 
-use crate::common::{POLICIES, Running, running, until};
+use crate::common::{POLICIES, Running, decided, running, until};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use symbolon_client::{AuditRange, MetadataChange, PutOptions, v1};
@@ -74,6 +74,48 @@ async fn each_change_is_decided_and_recorded_under_its_own_action() {
         expected.insert((action.to_owned(), false));
         assert_eq!(recorded(&run, "reader").await, expected);
     }
+}
+
+/// The paths of the applied writes in one node's audit log, sorted.
+async fn recorded_writes(run: &Running, node: u16) -> Vec<String> {
+    let (mut paths, mut index) = (Vec::new(), 0);
+    loop {
+        let range = AuditRange::From { index, limit: 500 };
+        let page = decided(|| run.operator.audit(node, range)).await.unwrap();
+        if page.leaves.is_empty() {
+            paths.sort();
+            return paths;
+        }
+        index += page.leaves.len() as u64;
+        let entries = page
+            .leaves
+            .into_iter()
+            .map(|leaf| symbolon_wire::audit::decode(leaf).unwrap());
+        let writes = entries.filter(|entry| entry.action == "write" && entry.version != 0);
+        paths.extend(writes.map(|entry| entry.resource));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_records_each_of_many_concurrent_writes_once() {
+    let run = running().await;
+    let paths: Vec<String> = (0..160).map(|number| format!("prod/key-{number:03}")).collect();
+    let mut writers = tokio::task::JoinSet::new();
+    for share in paths.chunks(10) {
+        let (writer, share) = (run.writer.clone(), share.to_vec());
+        writers.spawn(async move {
+            for path in share {
+                writer.put(&path, b"x", PutOptions::default()).await.unwrap();
+            }
+        });
+    }
+    writers.join_all().await;
+    for node in run.cluster.nodes() {
+        let has_all = async || recorded_writes(&run, node).await.len() >= paths.len();
+        until("the node has recorded all writes", SOON, has_all).await;
+        assert_eq!(recorded_writes(&run, node).await, paths, "node {node}");
+    }
+    run.audit_logs_verify().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

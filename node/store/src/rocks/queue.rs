@@ -2,12 +2,14 @@
 //!
 //! Whatever is submitted while a sync is under way shares the next one, log entries and audit leaves alike. The thread
 //! first writes, then syncs the write-ahead log; the two are separate so that unsynced writes of applied batches do not
-//! wait behind a sync.
+//! wait behind a sync. A submission that is [`Durability::SyncedSoon`] is written at once, and waits a moment for
+//! another submission's sync before it gets its own.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use symbolon_consensus::{Done, Durability, StoreFault};
 
@@ -16,6 +18,9 @@ use super::open::Database;
 use crate::engine::Op;
 use crate::limits::GROUP_BYTES_MAX;
 use crate::sync::lock;
+
+/// How long a submission that is [`Durability::SyncedSoon`] waits for a sync to share.
+const SYNC_DELAY_MAX: Duration = Duration::from_millis(20);
 
 struct Submission {
     ops: Vec<Op>,
@@ -54,9 +59,12 @@ impl State {
         self.db.flush_wal(true).map_err(io("syncing the write-ahead log"))
     }
 
-    fn commit(&self, group: &[Submission]) -> Result<(), StoreFault> {
+    fn commit(&self, group: &[Submission], needs_sync: bool) -> Result<(), StoreFault> {
         self.healthy()?;
-        let committed = self.write(group);
+        let mut committed = self.write(group);
+        if needs_sync {
+            committed = committed.and_then(|()| self.sync());
+        }
         if committed.is_err() {
             self.failed.store(true, Ordering::Release);
         }
@@ -64,18 +72,14 @@ impl State {
     }
 
     fn write(&self, group: &[Submission]) -> Result<(), StoreFault> {
+        if group.is_empty() {
+            return Ok(());
+        }
         let mut batch = rocksdb::WriteBatch::default();
         for submission in group {
             super::add_to(&mut batch, &self.db, &submission.ops)?;
         }
-        self.db.write(batch).map_err(io("writing"))?;
-        if group
-            .iter()
-            .any(|submission| submission.durability == Durability::Synced)
-        {
-            self.sync()?;
-        }
-        Ok(())
+        self.db.write(batch).map_err(io("writing"))
     }
 }
 
@@ -132,22 +136,55 @@ impl SyncQueue {
 }
 
 fn run(state: &State, receiver: &Receiver<Submission>) {
-    while let Ok(first) = receiver.recv() {
-        let mut bytes: usize = first.ops.iter().map(Op::bytes).sum();
-        let mut group = vec![first];
-        while bytes < GROUP_BYTES_MAX {
-            let Ok(next) = receiver.try_recv() else { break };
-            bytes = bytes.saturating_add(next.ops.iter().map(Op::bytes).sum());
-            group.push(next);
-        }
-        let result = state.commit(&group);
+    // Callers whose submissions are written but not synced, and when their sync must begin.
+    let mut unsynced: Vec<Done> = Vec::new();
+    let mut deadline = None;
+    while let Some(group) = next_group(receiver, deadline) {
+        let needs_sync = group.is_empty()
+            || deadline.is_some_and(|deadline| deadline <= Instant::now())
+            || group
+                .iter()
+                .any(|submission| submission.durability == Durability::Synced);
+        let result = state.commit(&group, needs_sync);
         if let Err(fault) = &result {
             tracing::error!(%fault, "the store has stopped taking writes");
         }
+        let is_final = needs_sync || result.is_err();
+        if is_final {
+            deadline = None;
+            for done in unsynced.drain(..) {
+                done(result.clone());
+            }
+        }
         for submission in group {
-            (submission.done)(result.clone());
+            if submission.durability == Durability::SyncedSoon && !is_final {
+                deadline.get_or_insert_with(|| Instant::now() + SYNC_DELAY_MAX);
+                unsynced.push(submission.done);
+            } else {
+                (submission.done)(result.clone());
+            }
         }
     }
+}
+
+/// Waits for submissions, and returns `None` once the queue is closed. With a `deadline`, the group is empty if the
+/// deadline passes or the queue is closed first.
+fn next_group(receiver: &Receiver<Submission>, deadline: Option<Instant>) -> Option<Vec<Submission>> {
+    let first = match deadline {
+        None => receiver.recv().ok()?,
+        Some(deadline) => match receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(first) => first,
+            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return Some(Vec::new()),
+        },
+    };
+    let mut bytes: usize = first.ops.iter().map(Op::bytes).sum();
+    let mut group = vec![first];
+    while bytes < GROUP_BYTES_MAX {
+        let Ok(next) = receiver.try_recv() else { break };
+        bytes = bytes.saturating_add(next.ops.iter().map(Op::bytes).sum());
+        group.push(next);
+    }
+    Some(group)
 }
 
 impl Drop for SyncQueue {
