@@ -9,15 +9,19 @@ setup-build:
 setup:
 	@scripts/setup
 
+# A quick debug build of both programs, without jemalloc. The tests need the feature of serde_json; enabling it here too
+# means that Cedar is compiled only once.
+BUILD = cargo build -p symbolon-cli -p symbolon-node --bins --no-default-features --features serde_json/unbounded_depth
+
 # The main job on real processes: three nodes, three tokens, kill -9, a leak scan. The feature lets the client tell the
 # data key and fragments that the scan looks for; no release build has it.
 demo: setup-build
-	cargo build -p symbolon-cli -p symbolon-node --bins --features symbolon-cli/evidence
+	$(BUILD) --features symbolon-cli/evidence
 	target/debug/symbolon demo
 
 # An agent that uses a key without having it.
 demo-agent: setup
-	cargo build -p symbolon-cli -p symbolon-node --bins
+	$(BUILD)
 	target/debug/symbolon demo --agent
 
 # The demos in scripts/demos: demo-approvals, demo-leases, demo-logins, demo-mcp, demo-rotation and demo-scan.
@@ -27,7 +31,7 @@ demo-%: scripts/demos/% setup build
 
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
-	cargo build -p symbolon-cli -p symbolon-node --bins --features symbolon-cli/evidence
+	$(BUILD) --features symbolon-cli/evidence
 	target/debug/symbolon demo --ceremony
 
 # Five nodes in three regions, as far apart as those are, of which one is lost under load.
@@ -40,7 +44,7 @@ demo-members: build
 	target/debug/symbolon demo --members
 
 build: setup-build
-	cargo build -p symbolon-cli -p symbolon-node --bins
+	$(BUILD)
 
 # All programs and tests in one build, so that dependencies are compiled once. These programs can lie, for the tests that
 # find it out, and do so only when told; `make build` makes programs that cannot.
