@@ -1,16 +1,23 @@
 //! The moments after operators have unsealed a node: it refuses no connection, and its audit log stays valid if it is
 //! stopped.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{Connecting, ConnectionError, TransportErrorCode};
+use symbolon_crypto::provider::AwsLc;
 use symbolon_devcluster::Spec;
+use symbolon_wire::frame::{ALPN_UNSEAL, server_name};
+use symbolon_wire::tls;
+use tokio::task::JoinSet;
 
 use crate::on_a_cluster::{World, text};
 
 const SOON: Duration = Duration::from_secs(30);
 
 impl World {
-    /// A cluster whose nodes need both operators after a restart.
+    /// A cluster whose nodes need one of its two operators after a restart.
     async fn with_unseal_keys() -> Self {
         let spec = Spec {
             operators: 2,
@@ -40,6 +47,19 @@ impl World {
                 text(&done.stderr)
             );
         }
+    }
+
+    /// Returns a function that starts a QUIC connection to node 1, as an operator's client does.
+    async fn dialer(&self) -> impl Fn() -> Connecting + use<> {
+        let operator = self.cluster.operator().await.unwrap();
+        let node = operator.roster().node(1).unwrap().clone();
+        let certificate = self.cluster.identity("op-1").unwrap().certificate().unwrap();
+        let config = tls::client_config(certificate, ALPN_UNSEAL, Some(node.identity), Arc::new(AwsLc)).unwrap();
+        let config = QuicClientConfig::try_from(config).unwrap();
+        let mut endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+        endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(config)));
+        let address = node.address.parse().unwrap();
+        move || endpoint.connect(address, &server_name(1)).unwrap()
     }
 
     async fn until(&self, node: u16, standing: &str) {
@@ -100,10 +120,28 @@ async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_just_unsealed_refuses_no_connection() {
     let mut world = World::with_unseal_keys().await;
+    let dial = world.dialer().await;
     world.cluster.kill(1).unwrap();
     world.cluster.start(1).unwrap();
     world.until(1, "\"sealed\"").await;
-    world.both(&["ceremony", "unseal"]);
+    // An open connection prolongs the handover from the sealed node to the open one.
+    let _idle_connection = dial().await.unwrap();
+    let unsealed = world.run(&["ceremony", "unseal", "--plain"]);
+    let printed = text(&unsealed.stderr);
+    assert!(printed.contains("all 3 nodes are open"), "{printed}");
+
+    // Connect ten times a second throughout the handover.
+    let mut attempts = JoinSet::new();
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..12 {
+        ticks.tick().await;
+        attempts.spawn(tokio::time::timeout(Duration::from_secs(5), dial()));
+    }
+    for attempt in attempts.join_all().await {
+        if let Ok(Err(ConnectionError::ConnectionClosed(close))) = attempt {
+            assert_ne!(close.error_code, TransportErrorCode::CONNECTION_REFUSED);
+        }
+    }
 
     // On a busy machine the node may answer too late, but it never turns the operator away.
     let (identity, start) = (world.cluster.paths().identity("op-1"), Instant::now());
