@@ -25,6 +25,8 @@
 //! them. See `docs/contributing/testing.md`.
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod audited_writes;
 pub mod campaign;
 pub mod check;
 mod clock;
