@@ -42,8 +42,11 @@ async fn nodes_move_one_after_another() {
         world.cluster.start(node).unwrap();
         world.cluster.wait_ready(READY_WITHIN).await.unwrap();
         reads(&program).await;
-        let told = text(&world.run(&["status"]).stderr);
-        assert!(told.contains(&format!("node {node} has moved")), "{told}");
+        // The node is ready once it reaches the others. They notice the move only when they connect to it in turn.
+        eventually("`status` warns that the node has moved", async || {
+            text(&world.run(&["status"]).stderr).contains(&format!("node {node} has moved"))
+        })
+        .await;
         let moved = world.run(&["node", "move", "--yes"]);
         let told = text(&moved.stderr);
         assert_eq!(moved.status.code(), Some(0), "{told}");
