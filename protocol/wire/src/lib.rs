@@ -60,8 +60,5 @@ impl From<v1::request::Kind> for v1::Request {
 /// The highest feature level that this build supports. A log entry raises the cluster's level once all nodes support it,
 /// so that a rolling upgrade never makes honest nodes differ.
 ///
-/// 1: the first. 2: audit anchors count; commands above [`limits::COMMAND_BYTES_MAX_LEVEL_1`], and so values above 64
-/// KiB; metadata, settings of secrets, writes that state the version they follow. 3: operators can be changed. 4:
-/// principals can be changed and suspended, and the names of removed ones reused. 5: nodes can be declared lost. 8: nodes can
-/// be replaced.
+/// `docs/operations/upgrade.md` lists what each level adds.
 pub const FEATURE_LEVEL: u32 = 10;
