@@ -11,7 +11,7 @@ use crate::verbs;
     name = "symbolon",
     version,
     max_term_width = 100,
-    help_template = first_page(),
+    help_template = top_level_help_template(),
     after_help = "Example:\n  symbolon dev                       # starts a local cluster\n  \
                   symbolon put prod/stripe/key @key  # in a second terminal\n  symbolon get prod/stripe/key --reveal\n\n\
                   Exit codes: 0 ok, 1 failure, 2 usage, 3 identity not accepted, 4 denied by policy,\n\
@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 /// The groups in which `--help` lists the commands, with the most frequently used ones first.
-const GROUPS: [(&str, &[&str]); 7] = [
+const HELP_GROUPS: [(&str, &[&str]); 7] = [
     (
         "Secrets",
         &[
@@ -56,13 +56,13 @@ const GROUPS: [(&str, &[&str]); 7] = [
 ];
 
 /// Builds the template of the top-level help, because clap cannot group subcommands.
-fn first_page() -> String {
-    let all = Verb::augment_subcommands(clap::Command::new("symbolon"));
+fn top_level_help_template() -> String {
+    let root = Verb::augment_subcommands(clap::Command::new("symbolon"));
     let mut page = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (title, verbs) in GROUPS {
+    for (title, verbs) in HELP_GROUPS {
         page.push_str(&format!("\n{title}:\n"));
         for verb in verbs {
-            let about = all.find_subcommand(verb).and_then(clap::Command::get_about);
+            let about = root.find_subcommand(verb).and_then(clap::Command::get_about);
             let about = about.map_or_else(|| "Show the help of a command".to_owned(), ToString::to_string);
             page.push_str(&format!("  {verb:<12} {about}\n"));
         }
@@ -176,12 +176,12 @@ mod tests {
     use clap::CommandFactory;
 
     /// Finds every verb that runs without a subcommand, with its full name.
-    fn verbs(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
+    fn verbs(command: &clap::Command, path: &str, commands: &mut Vec<(String, clap::Command)>) {
         if !command.is_subcommand_required_set() {
-            found.push((path.to_owned(), command.clone()));
+            commands.push((path.to_owned(), command.clone()));
         }
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
-            verbs(child, &format!("{path} {}", child.get_name()), found);
+            verbs(child, &format!("{path} {}", child.get_name()), commands);
         }
     }
 
@@ -189,12 +189,12 @@ mod tests {
     fn the_first_page_shows_each_verb_once_in_80_columns() {
         let all = Arguments::command();
         let mut verbs: Vec<&str> = all.get_subcommands().map(clap::Command::get_name).collect();
-        let mut shown: Vec<&str> = GROUPS.iter().flat_map(|(_, verbs)| *verbs).copied().collect();
+        let mut shown: Vec<&str> = HELP_GROUPS.iter().flat_map(|(_, verbs)| *verbs).copied().collect();
         shown.retain(|verb| *verb != "help");
         verbs.sort_unstable();
         shown.sort_unstable();
         assert_eq!(shown, verbs);
-        let page = first_page();
+        let page = top_level_help_template();
         assert!(page.lines().all(|line| line.chars().count() <= 80), "{page}");
     }
 
@@ -205,10 +205,10 @@ mod tests {
 
     #[test]
     fn the_help_of_each_verb_has_an_example() {
-        let mut found = Vec::new();
-        verbs(&Arguments::command(), "symbolon", &mut found);
-        assert!(found.len() > 20);
-        for (path, command) in found {
+        let mut commands = Vec::new();
+        verbs(&Arguments::command(), "symbolon", &mut commands);
+        assert!(commands.len() > 20);
+        for (path, command) in commands {
             let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(
                 after.starts_with("Example") && after.contains("symbolon "),
@@ -219,10 +219,10 @@ mod tests {
 
     #[test]
     fn the_help_of_each_verb_is_unchanged() {
-        let mut found = Vec::new();
+        let mut commands = Vec::new();
         let mut root = Arguments::command().term_width(100);
         root.build();
-        verbs(&root, "symbolon", &mut found);
+        verbs(&root, "symbolon", &mut commands);
         let page = |(path, mut command): (String, clap::Command)| {
             let help = command.render_help().to_string();
             // All verbs have the same settings; only the root's page shows them.
@@ -230,7 +230,7 @@ mod tests {
             let after = rest.split_once("\n\n").map_or("", |(_, after)| after);
             format!("━━━ {path}\n{before}{after}\n")
         };
-        let pages: String = found.into_iter().map(page).collect();
+        let pages: String = commands.into_iter().map(page).collect();
         insta::with_settings!({ snapshot_path => "../tests/snapshots" }, {
             insta::assert_snapshot!("help", format!("{}\n{pages}", root.render_help()));
         });

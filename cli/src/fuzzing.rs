@@ -7,25 +7,25 @@ use symbolon_cli_common::dotenv;
 use symbolon_mcp::message;
 use symbolon_run::bindings;
 
-/// A `.env` file parses or is rejected, and each value that it yields can be written and read back.
+/// Checks that a `.env` file either parses or is rejected, and that each parsed value can be written and read back.
 pub fn dotenv(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let (parsed, named) = (
+    let (parsed, references) = (
         dotenv::parse_beside(&text, Vec::new()),
         bindings::of_text(&text, Path::new(".env")),
     );
-    assert!(parsed.is_ok() || named.is_err());
+    assert!(parsed.is_ok() || references.is_err());
     for variable in parsed.into_iter().flat_map(|(variables, _)| variables) {
         assert!(text.get(variable.at.clone()).is_some(), "its place is in the text");
-        // Line ends of Windows are read as plain ones.
+        // Windows line endings are read as plain newlines.
         if !variable.value.contains('\r') {
-            let again = dotenv::parse(&dotenv::line(&variable.name, &variable.value));
-            assert!(again.is_ok_and(|again| matches!(again.as_slice(), [one] if one.value == variable.value)));
+            let reparsed = dotenv::parse(&dotenv::line(&variable.name, &variable.value));
+            assert!(reparsed.is_ok_and(|reparsed| matches!(reparsed.as_slice(), [one] if one.value == variable.value)));
         }
     }
 }
 
-/// An MCP message that is passed on means to an ordinary JSON parser what it meant to the rules.
+/// Checks that a forwarded MCP message means the same to an ordinary JSON parser as it did to the rules.
 pub fn mcp_message(data: &[u8]) {
     let Ok(call) = message::read(data) else { return };
     let plain: Value = serde_json::from_slice(data).unwrap_or_default();

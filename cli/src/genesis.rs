@@ -1,6 +1,6 @@
-//! A draft of the genesis roster that collects signatures. Its form is checked from the start, so that nobody signs a
-//! roster that would be refused later. Once all have signed, it becomes a [`Roster`], by the check that every client
-//! and node makes.
+//! A draft of the genesis roster that collects signatures. Its format is validated from the start, so that nobody signs
+//! a roster that would be rejected later. Once everyone has signed, it becomes a [`Roster`] by passing the same check
+//! that every client and node runs.
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::{Error, local};
@@ -12,7 +12,7 @@ use symbolon_wire::roster::{Roster, RosterError};
 use symbolon_wire::statements::roster_signature;
 use symbolon_wire::{Code, Message, v1};
 
-/// A roster of valid form, whose signatures may be missing.
+/// A well-formed genesis roster that may still lack signatures.
 #[derive(Debug)]
 pub(crate) struct Draft {
     message: v1::Roster,
@@ -21,7 +21,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A draft without signatures.
+    /// Creates a draft without signatures.
     pub(crate) fn propose(body: &v1::RosterBody) -> Result<Self, Error> {
         let message = v1::Roster {
             body: body.encode_to_vec().into(),
@@ -31,38 +31,38 @@ impl Draft {
         Self::from_message(message)
     }
 
-    /// Reads a draft. Its signatures are kept, and checked at the end.
+    /// Parses a draft. Its signatures are kept, but only [`Draft::finish`] verifies them.
     pub(crate) fn parse(encoded: Bytes) -> Result<Self, Error> {
         if encoded.len() > ROSTER_BYTES_MAX {
-            return Err(refused(&RosterError::TooLarge { bytes: encoded.len() }));
+            return Err(to_cli_error(&RosterError::TooLarge { bytes: encoded.len() }));
         }
-        let message = v1::Roster::decode(encoded).map_err(|_| refused(&RosterError::NotCanonical))?;
+        let message = v1::Roster::decode(encoded).map_err(|_| to_cli_error(&RosterError::NotCanonical))?;
         Self::from_message(message)
     }
 
     fn from_message(message: v1::Roster) -> Result<Self, Error> {
-        let hash = Roster::check_body(message.body.clone()).map_err(|error| refused(&error))?;
-        let body = v1::RosterBody::decode(message.body.clone()).map_err(|_| refused(&RosterError::NotCanonical))?;
+        let hash = Roster::check_body(message.body.clone()).map_err(|error| to_cli_error(&error))?;
+        let body = v1::RosterBody::decode(message.body.clone()).map_err(|_| to_cli_error(&RosterError::NotCanonical))?;
         Ok(Self { message, body, hash })
     }
 
-    /// The content of the draft, unverified until [`Draft::finish`].
+    /// Returns the content of the draft, which is unverified until [`Draft::finish`].
     pub(crate) fn body(&self) -> &v1::RosterBody {
         &self.body
     }
 
-    /// The hash of its body, which clients will pin.
+    /// Returns the hash of the roster's body, which clients will pin.
     pub(crate) fn hash(&self) -> &Hash {
         &self.hash
     }
 
-    /// Refuses an identity that is not one of its operators.
-    pub(crate) fn names(&self, identity: &Identity) -> Result<(), Error> {
+    /// Fails if `identity` is not one of the roster's operators.
+    pub(crate) fn check_operator(&self, identity: &Identity) -> Result<(), Error> {
         let id = identity.principal();
-        let named = self.body.operators.iter().any(|operator| {
+        let is_operator = self.body.operators.iter().any(|operator| {
             operator.id == id.bytes().as_slice() && operator.key == identity.spki() && operator.name == identity.name()
         });
-        if !named {
+        if !is_operator {
             let names: Vec<&str> = self
                 .body
                 .operators
@@ -79,15 +79,15 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds or replaces the signature of one of its operators.
+    /// Adds or replaces the signature of one of the roster's operators.
     pub(crate) fn sign(&mut self, identity: &Identity) -> Result<(), Error> {
-        self.names(identity)?;
+        self.check_operator(identity)?;
         let id = identity.principal();
         let signature = identity.sign(&roster_signature(&self.hash));
         let signature = signature.map_err(|error| local(format!("the identity: {error}")))?;
         self.message
             .operators
-            .retain(|one| one.operator != id.bytes().as_slice());
+            .retain(|existing| existing.operator != id.bytes().as_slice());
         self.message.operators.push(v1::OperatorSignature {
             operator: Bytes::copy_from_slice(id.bytes()),
             signature: Bytes::copy_from_slice(&signature),
@@ -96,39 +96,40 @@ impl Draft {
         Ok(())
     }
 
-    /// The missing signers: names of operators, then nodes.
+    /// Returns the names of the operators, and then of the nodes, that have not signed yet.
     pub(crate) fn missing(&self) -> Vec<String> {
         let operators = self.body.operators.iter();
         let operators =
-            operators.filter(|operator| !self.message.operators.iter().any(|one| one.operator == operator.id));
+            operators.filter(|operator| !self.message.operators.iter().any(|signature| signature.operator == operator.id));
         let nodes = self.body.nodes.iter();
-        let nodes = nodes.filter(|node| !self.message.nodes.iter().any(|one| one.node == node.index));
+        let nodes = nodes.filter(|node| !self.message.nodes.iter().any(|signature| signature.node == node.index));
         let names = operators.map(|operator| operator.name.clone());
         names.chain(nodes.map(|node| format!("node {}", node.index))).collect()
     }
 
-    /// The encoded roster with the signatures collected so far.
+    /// Encodes the roster with the signatures collected so far.
     pub(crate) fn encode(&self) -> Bytes {
         self.message.encode_to_vec().into()
     }
 
-    /// The genesis roster, once all have signed; the error names the first missing or wrong signature.
+    /// Returns the genesis roster once everyone has signed. The error names the first missing or invalid signature.
     pub(crate) fn finish(&self) -> Result<Roster, Error> {
-        Roster::genesis(self.encode(), None, &AwsLc).map_err(|error| refused(&error))
+        Roster::genesis(self.encode(), None, &AwsLc).map_err(|error| to_cli_error(&error))
     }
 }
 
-fn refused(error: &RosterError) -> Error {
+/// Converts a roster validation error into a CLI error with the matching code.
+fn to_cli_error(error: &RosterError) -> Error {
     let code = match error {
         RosterError::TooLarge { .. } => Code::TooLarge,
         RosterError::Unknown { .. } => Code::UnknownVersion,
         RosterError::BadSignature { .. } => Code::BadSignature,
         _ => Code::Malformed,
     };
-    let told = Error::new(code, error.to_string());
+    let cli_error = Error::new(code, error.to_string());
     match code {
-        Code::Malformed => told.next("symbolon init --help   (a roster that came as a file: have it sent again)"),
-        _ => told,
+        Code::Malformed => cli_error.next("symbolon init --help   (a roster that came as a file: have it sent again)"),
+        _ => cli_error,
     }
 }
 
@@ -152,17 +153,17 @@ mod tests {
         }
     }
 
-    /// A new X-Wing public key.
+    /// Generates an X-Wing public key.
     fn sealing_key() -> Bytes {
         let seed = Secret::random(&mut rand::rng());
         SealingKeyPair::from_seed(&seed).public_key().to_bytes().to_vec().into()
     }
 
     fn body(operators: &[&Identity]) -> v1::RosterBody {
-        let operator = |one: &&Identity| v1::Operator {
-            id: Bytes::copy_from_slice(one.principal().bytes()),
-            key: Bytes::copy_from_slice(one.spki()),
-            name: one.name().to_owned(),
+        let operator = |identity: &&Identity| v1::Operator {
+            id: Bytes::copy_from_slice(identity.principal().bytes()),
+            key: Bytes::copy_from_slice(identity.spki()),
+            name: identity.name().to_owned(),
         };
         v1::RosterBody {
             protocol: symbolon_wire::PROTOCOL,

@@ -1,22 +1,23 @@
-//! What the runner of GitHub Actions reads: files with variables, and commands in a step's output.
+//! Output for the GitHub Actions runner: environment files, and workflow commands in a step's output.
 
 use symbolon_cli_common::output::say;
 use zeroize::Zeroizing;
 
-/// Writes a variable as `$GITHUB_ENV` takes it, over as many lines as the value has.
+/// Formats a variable for `$GITHUB_ENV`, in the syntax that allows a multi-line value.
 pub(crate) fn lines(name: &str, value: &str) -> Zeroizing<String> {
-    // No value holds this line.
-    let end = format!("end-{}", hex::encode(rand::random::<[u8; 16]>()));
-    let mut lines = Zeroizing::new(String::with_capacity(name.len() + 2 * end.len() + value.len() + 5));
-    for part in [name, "<<", &end, "\n", value, "\n", &end, "\n"] {
+    // The delimiter is random, so that no value contains it.
+    let delimiter = format!("end-{}", hex::encode(rand::random::<[u8; 16]>()));
+    let mut lines = Zeroizing::new(String::with_capacity(name.len() + 2 * delimiter.len() + value.len() + 5));
+    for part in [name, "<<", &delimiter, "\n", value, "\n", &delimiter, "\n"] {
         lines.push_str(part);
     }
     lines
 }
 
-/// Lets the runner hide a secret from the log. It looks at one line at a time.
+/// Asks the runner to mask a secret in the log. Each line is masked separately, because the runner matches single
+/// lines.
 pub(crate) fn mask(secret: &str) {
-    // `{` alone, in JSON of several lines, would hide too much.
+    // Skip short lines: masking a lone `{` from multi-line JSON would hide too much.
     for line in secret.lines().map(str::trim).filter(|line| line.len() > 3) {
         say(&Zeroizing::new(format!("::add-mask::{}", line.replace('%', "%25"))));
     }

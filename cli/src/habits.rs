@@ -1,13 +1,13 @@
-//! Commands of other tools, and our verbs for them.
+//! Maps the commands of other tools to the equivalent Symbolon commands.
 
-/// Explains which verb a user of another tool means by `words`, and gives the next step.
-pub(crate) fn meant(words: &[&str]) -> Option<(String, String)> {
-    let (said, rest) = match words {
+/// Returns an explanation and a next step if `words` are a known command of another tool.
+pub(crate) fn suggest_equivalent(words: &[&str]) -> Option<(String, String)> {
+    let (typed, foreign_verb) = match words {
         [noun @ ("kv" | "secret" | "secrets"), verb, ..] => (format!("{noun} {verb}"), *verb),
         [word, ..] => ((*word).to_owned(), *word),
         [] => return None,
     };
-    let verb = match rest {
+    let verb = match foreign_verb {
         "kv" | "secret" | "secrets" | "read" | "get" | "show" | "cat" | "fetch" | "reveal" => "get",
         "write" | "put" | "set" | "store" | "add" | "create" | "insert" => "put",
         "ls" | "list" => "list",
@@ -19,14 +19,14 @@ pub(crate) fn meant(words: &[&str]) -> Option<(String, String)> {
         "metadata" | "tag" | "annotate" => "metadata",
         "exec" | "env" => "run",
         "login" | "auth" | "token" => {
-            let why = "there is no login: the registered identity file is enough".to_owned();
+            let explanation = "there is no login: the registered identity file is enough".to_owned();
             let next = "symbolon identity new, or choose one with --identity FILE; symbolon identity show";
-            return Some((why, next.to_owned()));
+            return Some((explanation, next.to_owned()));
         }
         _ => return None,
     };
     Some((
-        format!("what other tools call '{said}' is '{verb}' here"),
+        format!("what other tools call '{typed}' is '{verb}' here"),
         format!("symbolon {verb} --help"),
     ))
 }
@@ -47,10 +47,10 @@ mod tests {
             (&["secrets", "list"], "list"),
             (&["kv"], "get"),
         ] {
-            let (_, next) = meant(words).unwrap();
+            let (_, next) = suggest_equivalent(words).unwrap();
             assert_eq!(next, format!("symbolon {verb} --help"), "{words:?}");
         }
-        assert!(meant(&["login"]).unwrap().0.contains("there is no login"));
-        assert_eq!(meant(&["shtatus"]), None);
+        assert!(suggest_equivalent(&["login"]).unwrap().0.contains("there is no login"));
+        assert_eq!(suggest_equivalent(&["shtatus"]), None);
     }
 }

@@ -34,18 +34,19 @@ use crate::usage::from_clap;
 /// Runs the command with these arguments, the program's name first.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let words: Vec<OsString> = arguments.into_iter().collect();
-    if let Some(done) = child::helper(&words) {
-        return ended(done);
+    if let Some(result) = child::helper(&words) {
+        return to_exit_code(result);
     }
     let arguments = match Arguments::try_parse_from(&words) {
         Ok(arguments) => arguments,
         Err(error) => return from_clap(&error, &words),
     };
-    ended(run(arguments))
+    to_exit_code(run(arguments))
 }
 
-fn ended(done: Result<u8, Error>) -> ExitCode {
-    match done {
+/// Converts a command's result into the process's exit code, and prints the error if there is one.
+fn to_exit_code(result: Result<u8, Error>) -> ExitCode {
+    match result {
         Ok(code) => {
             child::end_as_interrupted(code);
             ExitCode::from(code)
@@ -57,10 +58,11 @@ fn ended(done: Result<u8, Error>) -> ExitCode {
     }
 }
 
+/// Resolves the settings, runs the selected verb, and returns its exit code.
 fn run(arguments: Arguments) -> Result<u8, Error> {
     // This process holds plaintext values, which must not end up in a core dump.
     let no_core = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
-    no_core.map_err(|error| local(format!("core dumps could not be switched off: {error}")))?;
+    no_core.map_err(|error| local(format!("core dumps could not be disabled: {error}")))?;
     let variables = Variables::of_this_process();
     if let Some(code) = verbs::offline(&arguments.verb, &arguments.global, &variables)? {
         return Ok(code);
@@ -68,8 +70,8 @@ fn run(arguments: Arguments) -> Result<u8, Error> {
     let settings = Settings::resolve(arguments.global, &variables, &Places::new(&variables)?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("the runtime could not start: {error}")))?;
-    let done = runtime.block_on(verbs::run(arguments.verb, settings));
-    // Do not wait for a name that is still being resolved: the result is known already.
+    let result = runtime.block_on(verbs::run(arguments.verb, settings));
+    // Do not wait for a DNS lookup that is still running, because the result is already known.
     runtime.shutdown_background();
-    done
+    result
 }

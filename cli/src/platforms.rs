@@ -1,33 +1,36 @@
-//! The platforms whose tokens a cluster can accept: which claims say who a job is, and how their names are found.
+//! The OIDC identity providers that a cluster can accept: which claims identify a job, and how a name is resolved to
+//! these claims.
 
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_http::{Get, get};
 use symbolon_wire::v1;
 
-/// A platform, as `issuer add` knows it.
+/// An identity provider for which `issuer add` has a preset.
 pub(crate) struct Platform {
-    /// Its name on the command line, and in policies unless another is chosen.
+    /// The provider's name on the command line, and its default name in policies.
     pub(crate) name: &'static str,
-    /// `iss` of its tokens; `None` if each customer has another.
+    /// The `iss` claim of its tokens; `None` if it differs for each customer.
     pub(crate) url: Option<&'static str>,
-    /// Claims that say who a job is, and never pass to another.
+    /// The claims that identify a job and are never reassigned to another.
     pub(crate) who: &'static [&'static str],
-    /// The claim with the name that people know.
+    /// The claim that holds the job's human-readable name.
     named: &'static str,
-    /// What audit entries show besides.
+    /// Additional claims that audit entries record.
     noted: &'static [&'static str],
-    /// Claims of jobs that outsiders can start.
+    /// The claims and values that mark jobs which outside contributors can trigger.
     outside: &'static [(&'static str, &'static str)],
     /// Whether jobs get a token for each node, because they cannot choose the audience.
     for_nodes: bool,
+    /// The claims that hold a job's branch, tag and environment.
     pub(crate) places: Places,
+    /// How builds of forks can be distinguished from the project's own builds.
     pub(crate) forks: Forks,
-    /// Where people find the ids that its tokens have, if they cannot be looked up.
+    /// A hint on where users find the ids in its tokens, if the CLI cannot look them up.
     ids: Option<&'static str>,
 }
 
-/// Claims with a job's branch, tag and environment, each with what stands before the name.
+/// The claims that hold a job's branch, tag and environment, each with the prefix that precedes the name.
 #[derive(Clone, Copy)]
 pub(crate) struct Places {
     pub(crate) branch: Option<(&'static str, &'static str)>,
@@ -35,30 +38,30 @@ pub(crate) struct Places {
     pub(crate) environment: Option<(&'static str, &'static str)>,
 }
 
-const NO_PLACES: Places = Places {
+const NO_REF_CLAIMS: Places = Places {
     branch: None,
     tag: None,
     environment: None,
 };
-/// GitHub's claims, which others have taken over.
-pub(crate) const COMMON_PLACES: Places = Places {
+/// GitHub's claims, which other providers have adopted.
+pub(crate) const GITHUB_REF_CLAIMS: Places = Places {
     branch: Some(("ref", "refs/heads/")),
     tag: Some(("ref", "refs/tags/")),
     environment: Some(("environment", "")),
 };
 
-/// Who a build of a fork is.
+/// How the token of a fork's build differs from the project's own tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Forks {
-    /// Somebody else, or nobody: it gets no token.
+    /// The build has a different identity, or gets no token at all.
     Others,
-    /// The project itself, except for this claim.
+    /// The build has the project's identity, and only this claim differs.
     Claim(&'static str),
-    /// The project itself, in every claim.
+    /// The build has the project's identity in every claim.
     Same,
 }
 
-/// Claims and pitfalls are those of the platforms' own pages.
+/// The presets for all known providers. The claims and pitfalls come from the providers' own documentation.
 pub(crate) const PLATFORMS: [Platform; 8] = [
     Platform {
         name: "github",
@@ -84,7 +87,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             ("event_name", "fork"),
             ("event_name", "watch"),
             ("event_name", "gollum"),
-            // Another service reports them, also about what an outsider proposes.
+            // Another service triggers these events, even for changes that an outside contributor proposes.
             ("event_name", "check_run"),
             ("event_name", "check_suite"),
             ("event_name", "status"),
@@ -94,7 +97,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             ("event_name", "pull_request_review_comment"),
         ],
         for_nodes: false,
-        places: COMMON_PLACES,
+        places: GITHUB_REF_CLAIMS,
         forks: Forks::Others,
         ids: None,
     },
@@ -111,13 +114,13 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             "job_id",
             "user_login",
         ],
-        // A member can run what a fork proposes in the project itself.
+        // A member can run a fork's merge request in the project itself.
         outside: &[("pipeline_source", "merge_request_event")],
         for_nodes: true,
         places: Places {
             branch: Some(("ref_path", "refs/heads/")),
             tag: Some(("ref_path", "refs/tags/")),
-            ..COMMON_PLACES
+            ..GITHUB_REF_CLAIMS
         },
         forks: Forks::Others,
         ids: None,
@@ -134,7 +137,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
         ],
         outside: &[],
         for_nodes: true,
-        places: NO_PLACES,
+        places: NO_REF_CLAIMS,
         forks: Forks::Others,
         ids: None,
     },
@@ -156,7 +159,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             environment: None,
         },
         forks: Forks::Claim("oidc.circleci.com/vcs-origin"),
-        ids: Some("its id stands in Project Settings, Overview"),
+        ids: Some("its id is shown in Project Settings, Overview"),
     },
     Platform {
         name: "buildkite",
@@ -185,7 +188,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
         ],
         outside: &[],
         for_nodes: false,
-        places: NO_PLACES,
+        places: NO_REF_CLAIMS,
         forks: Forks::Others,
         ids: Some("gcloud iam service-accounts describe EMAIL --format='value(uniqueId)' shows its id"),
     },
@@ -197,11 +200,11 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
         noted: &[],
         outside: &[],
         for_nodes: false,
-        places: NO_PLACES,
+        places: NO_REF_CLAIMS,
         forks: Forks::Others,
         ids: None,
     },
-    // Whatever else speaks OpenID Connect.
+    // Any other OpenID Connect provider.
     Platform {
         name: "oidc",
         url: None,
@@ -210,34 +213,34 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
         noted: &[],
         outside: &[],
         for_nodes: false,
-        places: NO_PLACES,
+        places: NO_REF_CLAIMS,
         forks: Forks::Others,
         ids: None,
     },
 ];
 
 impl Platform {
-    /// The platform with this name.
+    /// Returns the platform with this name.
     pub(crate) fn find(name: &str) -> Result<&'static Self, Error> {
-        PLATFORMS.iter().find(|one| one.name == name).ok_or_else(|| {
-            let names: Vec<&str> = PLATFORMS.iter().map(|one| one.name).collect();
+        PLATFORMS.iter().find(|platform| platform.name == name).ok_or_else(|| {
+            let names: Vec<&str> = PLATFORMS.iter().map(|platform| platform.name).collect();
             usage(format!(
                 "no platform is called {}",
                 symbolon_cli_common::output::printable(name)
             ))
-            .because(format!("known are {}", names.join(", ")))
+            .because(format!("the known platforms are {}", names.join(", ")))
             .next("symbolon issuer add oidc --url https://…   (for any other)")
         })
     }
 
-    /// The platform of an issuer, by its address or by the claims that identify its jobs.
+    /// Recognizes the platform of an issuer, by its URL or by the claims that identify its jobs.
     pub(crate) fn of(issuer: &v1::SetIssuer) -> Option<&'static Self> {
-        let is_own = |claim: &&str| *claim != "sub" && issuer.who.iter().any(|who| who == claim);
-        let is_it = |one: &&Self| one.url == Some(&*issuer.url) || one.who.iter().any(is_own);
-        PLATFORMS.iter().find(is_it)
+        let is_distinctive = |claim: &&str| *claim != "sub" && issuer.who.iter().any(|who| who == claim);
+        let is_match = |platform: &&Self| platform.url == Some(&*issuer.url) || platform.who.iter().any(is_distinctive);
+        PLATFORMS.iter().find(is_match)
     }
 
-    /// What the cluster needs to know of it.
+    /// Returns the issuer settings that the cluster needs for this platform.
     pub(crate) fn rules(&self) -> v1::SetIssuer {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         let outside = self.outside.iter().map(|(claim, value)| v1::ClaimValue {
@@ -257,15 +260,16 @@ impl Platform {
     }
 }
 
-/// Whom a policy lets in: claims that never pass to another, and their name for people.
+/// The subject of a policy: the permanent claims that identify it, and its display name.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Whom {
-    /// For people.
+pub(crate) struct SubjectClaims {
+    /// The human-readable name.
     pub(crate) name: String,
-    /// Claim and value.
+    /// Pairs of a claim and its value.
     pub(crate) claims: Vec<(String, String)>,
 }
 
+/// The owner of a GitHub repository, or the namespace of a GitLab project.
 #[derive(Deserialize)]
 struct Owner {
     id: u64,
@@ -287,35 +291,36 @@ struct Project {
     namespace: Owner,
 }
 
-/// Largest answer of these APIs, bytes.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// The maximum size of a response from the GitHub or GitLab API, in bytes.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 
-/// Finds whom `text` names among the jobs of an issuer: claims as `claim=value`, or the name that its platform uses.
-pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Error> {
+/// Resolves `text` to the claims that identify a job of this issuer. `text` is either `claim=value` pairs, or the name
+/// that the platform uses.
+pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Error> {
     if text.contains('=') {
-        return given(issuer, text);
+        return parse_claims(issuer, text);
     }
-    let knows = |claim: &str| issuer.who.iter().any(|who| who == claim);
-    let ids = |name: String, ids: [(&str, u64); 2]| Whom {
+    let identifies_by = |claim: &str| issuer.who.iter().any(|who| who == claim);
+    let ids = |name: String, ids: [(&str, u64); 2]| SubjectClaims {
         name,
         claims: ids.map(|(claim, id)| (claim.to_owned(), id.to_string())).into(),
     };
-    if knows("repository_id") {
+    if identifies_by("repository_id") {
         let base = std::env::var("GITHUB_API_URL").ok();
         let token = ["GH_TOKEN", "GITHUB_TOKEN"]
             .into_iter()
             .find_map(|name| std::env::var(name).ok());
         let base = base.unwrap_or_else(|| "https://api.github.com".to_owned());
         let next = "check the spelling; a private repository needs your login: GH_TOKEN=$(gh auth token)";
-        let found: Repository = asked(&format!("{base}/repos/{text}"), token, text, next).await?;
+        let repository: Repository = fetch_json(&format!("{base}/repos/{text}"), token, text, next).await?;
         return Ok(ids(
-            found.full_name,
-            [("repository_id", found.id), ("repository_owner_id", found.owner.id)],
+            repository.full_name,
+            [("repository_id", repository.id), ("repository_owner_id", repository.owner.id)],
         ));
     }
-    if knows("project_id") {
+    if identifies_by("project_id") {
         let token = std::env::var("GITLAB_TOKEN").ok();
-        // Its tokens may name another address than its own.
+        // The issuer URL in its tokens may differ from the server's address.
         let base = match std::env::var("GITLAB_HOST") {
             Ok(host) if host.contains("://") => host,
             Ok(host) => format!("https://{host}"),
@@ -328,29 +333,29 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Err
         );
         let next = "check the spelling; a private project needs your login: GITLAB_TOKEN=…; a server with another address than \
                     its tokens name: GITLAB_HOST=…";
-        let found: Project = asked(&url, token, text, next).await?;
+        let project: Project = fetch_json(&url, token, text, next).await?;
         return Ok(ids(
-            found.path_with_namespace,
-            [("project_id", found.id), ("namespace_id", found.namespace.id)],
+            project.path_with_namespace,
+            [("project_id", project.id), ("namespace_id", project.namespace.id)],
         ));
     }
-    if knows("kubernetes.io/serviceaccount/uid") {
-        return service_account(text).await;
+    if identifies_by("kubernetes.io/serviceaccount/uid") {
+        return resolve_service_account(text).await;
     }
     match issuer.who.as_slice() {
         [_] if text.contains(['/', '@'])
-            && let Some(place) = Platform::of(issuer).and_then(|one| one.ids) =>
+            && let Some(hint) = Platform::of(issuer).and_then(|platform| platform.ids) =>
         {
-            let told = format!(
+            let message = format!(
                 "tokens of {} have an id in place of {}",
                 issuer.name,
                 symbolon_cli_common::output::printable(text)
             );
-            Err(usage(told)
-                .because(place)
+            Err(usage(message)
+                .because(hint)
                 .next(format!("symbolon allow {}:ID --read PATH --expires 90d", issuer.name)))
         }
-        [only] => Ok(Whom {
+        [only] => Ok(SubjectClaims {
             name: text.to_owned(),
             claims: vec![(only.clone(), text.to_owned())],
         }),
@@ -360,71 +365,72 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Err
     }
 }
 
-/// `repository_id=1296269` or several such claims.
-fn given(issuer: &v1::SetIssuer, text: &str) -> Result<Whom, Error> {
+/// Parses `repository_id=1296269`, or several such claims separated by commas.
+fn parse_claims(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Error> {
     let mut claims = Vec::new();
     for part in text.split(',') {
         let (claim, value) = part.split_once('=').unwrap_or((part, ""));
         if value.is_empty() || !issuer.who.iter().any(|who| who == claim) {
-            let told = format!(
+            let message = format!(
                 "{} does not identify a job permanently",
                 symbolon_cli_common::output::printable(part)
             );
-            return Err(usage(told).next(format!("name {}=…", issuer.who.join("=… or "))));
+            return Err(usage(message).next(format!("name {}=…", issuer.who.join("=… or "))));
         }
         claims.push((claim.to_owned(), value.to_owned()));
     }
-    Ok(Whom {
+    Ok(SubjectClaims {
         name: text.to_owned(),
         claims,
     })
 }
 
-async fn asked<T: serde::de::DeserializeOwned>(
+/// Fetches a JSON document from a provider's API, in order to look up the id of `name`.
+async fn fetch_json<T: serde::de::DeserializeOwned>(
     url: &str,
     token: Option<String>,
-    what: &str,
+    name: &str,
     next: &'static str,
 ) -> Result<T, Error> {
-    let failed = |why: String| local(format!("the id of {what} is not known")).because(why).next(next);
+    let failed = |reason: String| local(format!("the id of {name} is not known")).because(reason).next(next);
     let authorization = token.map(|token| format!("Bearer {token}"));
-    let answer = get(Get {
+    let response = get(Get {
         url,
         authorization: authorization.as_deref(),
-        // Companies have their own.
+        // Companies run their own servers on internal networks.
         inner: true,
-        bytes_max: ANSWER_BYTES_MAX,
+        bytes_max: RESPONSE_BYTES_MAX,
     });
-    let answer = answer.await.map_err(|error| failed(error.to_string()))?;
-    serde_json::from_slice(&answer).map_err(|_| failed(format!("{url} answers something else")))
+    let response = response.await.map_err(|error| failed(error.to_string()))?;
+    serde_json::from_slice(&response).map_err(|_| failed(format!("{url} returned an unexpected response")))
 }
 
-/// `namespace/name`, whose id the operator's `kubectl` knows.
-async fn service_account(text: &str) -> Result<Whom, Error> {
+/// Looks up the UID of the service account `namespace/name` with the operator's `kubectl`.
+async fn resolve_service_account(text: &str) -> Result<SubjectClaims, Error> {
     let (namespace, name) = text
         .split_once('/')
         .ok_or_else(|| usage("a service account is named NAMESPACE/NAME"))?;
     let arguments = ["get", "serviceaccount", name, "--namespace", namespace];
     let uid = kubectl(&[&arguments[..], &["--output", "jsonpath={.metadata.uid}"]].concat()).await?;
-    Ok(Whom {
+    Ok(SubjectClaims {
         name: text.to_owned(),
         claims: vec![("kubernetes.io/serviceaccount/uid".to_owned(), uid)],
     })
 }
 
-/// What `kubectl` prints, as the operator has set it up.
+/// Runs `kubectl` with the operator's configuration, and returns its output.
 pub(crate) async fn kubectl(arguments: &[&str]) -> Result<String, Error> {
-    let failed = |why: String| {
-        local("kubectl gives no answer")
-            .because(why)
+    let failed = |reason: String| {
+        local("kubectl failed or printed nothing")
+            .because(reason)
             .next("kubectl config current-context")
     };
-    let done = tokio::process::Command::new("kubectl").args(arguments).output().await;
-    let done = done.map_err(|error| failed(error.to_string()))?;
-    let text = String::from_utf8_lossy(&done.stdout).trim().to_owned();
-    match done.status.success() && !text.is_empty() {
+    let output = tokio::process::Command::new("kubectl").args(arguments).output().await;
+    let output = output.map_err(|error| failed(error.to_string()))?;
+    let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    match output.status.success() && !text.is_empty() {
         true => Ok(text),
-        false => Err(failed(String::from_utf8_lossy(&done.stderr).trim().to_owned())),
+        false => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
     }
 }
 

@@ -7,13 +7,14 @@ use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
-/// Explains why a node may not know the caller's key: nodes tell unregistered clients little.
+/// Adds the likely reasons why the nodes do not accept the caller's key, because nodes reveal little to unregistered
+/// clients.
 pub(crate) fn explain_unknown_key(error: Error, settings: &Settings) -> Error {
     if error.code != Code::UnknownKey {
         return error;
     }
     let error = match session::identity(settings) {
-        // The nodes have said what is wrong with its token.
+        // The nodes have already reported what is wrong with its OIDC token.
         Ok(identity) if identity.tokens().is_some() => return error,
         Ok(identity) => {
             let file = settings.identity.as_deref().unwrap_or_else(|| Path::new("?"));

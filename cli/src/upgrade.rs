@@ -1,41 +1,42 @@
-//! Names the nodes that keep a new command from working.
+//! Explains failures that occur because some nodes have not been upgraded yet.
 
 use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
 use symbolon_wire::{Code, FEATURE_LEVEL};
 
-/// `node 2 runs an earlier build`, unless the cluster knows all that this build does.
-pub(crate) async fn lagging(client: &Client) -> Option<String> {
+/// Describes the nodes that hold back the feature level, such as `node 2 runs an earlier build`. Returns `None` if the
+/// cluster supports everything that this build does.
+pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {
     let answers = client.status().await;
     let level = answers
         .iter()
         .filter_map(|(_, answer)| Some(answer.as_ref().ok()?.feature_level))
         .max()?;
-    let late = answers.iter().filter_map(|(node, answer)| match answer {
+    let outdated = answers.iter().filter_map(|(node, answer)| match answer {
         Ok(status) => (status.build_level < FEATURE_LEVEL).then(|| format!("node {node} runs an earlier build")),
         Err(_) => Some(format!("node {node} gives no answer")),
     });
-    let first = format!("feature level {level} of {FEATURE_LEVEL} is in force");
-    (level < FEATURE_LEVEL).then(|| Vec::from_iter([first].into_iter().chain(late)).join("; "))
+    let summary = format!("feature level {level} of {FEATURE_LEVEL} is in force");
+    (level < FEATURE_LEVEL).then(|| Vec::from_iter([summary].into_iter().chain(outdated)).join("; "))
 }
 
-/// Adds them to the errors with which nodes refuse what they do not know.
-pub(crate) async fn explained<T>(client: &Client, done: Result<T, Error>) -> Result<T, Error> {
-    match done {
+/// Adds the outdated nodes as a cause to errors that may mean that nodes do not support the request.
+pub(crate) async fn explain_outdated_nodes<T>(client: &Client, result: Result<T, Error>) -> Result<T, Error> {
+    match result {
         Err(error)
             if matches!(
                 error.code,
                 Code::UnknownVersion | Code::Malformed | Code::BadPolicy | Code::OutcomeUnknown | Code::NoQuorum
             ) =>
         {
-            Err(match lagging(client).await {
-                Some(late) if matches!(error.code, Code::OutcomeUnknown | Code::NoQuorum) => error.because(late),
-                Some(late) => error
-                    .because(late)
+            Err(match describe_outdated_nodes(client).await {
+                Some(outdated) if matches!(error.code, Code::OutcomeUnknown | Code::NoQuorum) => error.because(outdated),
+                Some(outdated) => error
+                    .because(outdated)
                     .next("upgrade these nodes, then try again: docs/operations/upgrade.md"),
                 None => error,
             })
         }
-        done => done,
+        result => result,
     }
 }

@@ -34,34 +34,34 @@ pub(crate) fn from_clap(error: &clap::Error, words: &[OsString]) -> ExitCode {
 /// Converts the parser's text: its first paragraph is the message, tips are reasons, and the next step is the verb's
 /// help.
 fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
-    let (verbs, rest) = verbs_of(words);
+    let (verbs, rest) = split_verbs(words);
     let help = format!(
         "symbolon {}",
         [verbs.as_slice(), &["--help".to_owned()]].concat().join(" ")
     );
     if error.kind() == ErrorKind::InvalidSubcommand && verbs.is_empty() {
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-        if let (Some((why, next)), Some(word)) = (habits::meant(&rest), rest.first()) {
+        if let (Some((explanation, next)), Some(word)) = (habits::suggest_equivalent(&rest), rest.first()) {
             return usage(format!("there is no verb '{}'", printable(word)))
-                .because(why)
+                .because(explanation)
                 .next(next);
         }
     }
     if let Some(verb @ ("put" | "run")) = verbs.first().map(String::as_str)
-        && repeats(error.kind())
+        && quotes_input(error.kind())
     {
-        return unrepeated(error, verb).next(help);
+        return error_without_input(error, verb).next(help);
     }
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    let (what, rest) = text.split_once("\n\n").unwrap_or((text, ""));
-    let what: Vec<&str> = what.lines().map(str::trim).collect();
+    let (message, rest) = text.split_once("\n\n").unwrap_or((text, ""));
+    let message: Vec<&str> = message.lines().map(str::trim).collect();
     let tips = rest.lines().filter_map(|line| line.trim().strip_prefix("tip: "));
-    tips.fold(usage(what.join(" ")), Error::because).next(help)
+    tips.fold(usage(message.join(" ")), Error::because).next(help)
 }
 
 /// Splits the words into the leading verbs and the rest.
-fn verbs_of(words: &[OsString]) -> (Vec<String>, Vec<String>) {
+fn split_verbs(words: &[OsString]) -> (Vec<String>, Vec<String>) {
     let mut root = Arguments::command();
     root.build();
     let (mut command, mut verbs) = (&root, Vec::new());
@@ -74,8 +74,8 @@ fn verbs_of(words: &[OsString]) -> (Vec<String>, Vec<String>) {
             continue;
         }
         match command.find_subcommand(&word) {
-            Some(found) => {
-                command = found;
+            Some(subcommand) => {
+                command = subcommand;
                 verbs.push(word);
             }
             None => return (verbs, std::iter::once(word).chain(words).collect()),
@@ -84,18 +84,18 @@ fn verbs_of(words: &[OsString]) -> (Vec<String>, Vec<String>) {
     (verbs, Vec::new())
 }
 
-/// Whether the word after this option is its value.
+/// Returns whether the word after this option is its value.
 fn takes_value(command: &clap::Command, option: &str) -> bool {
     let named = |arg: &&clap::Arg| match option.strip_prefix("--") {
         Some(long) => arg.get_long() == Some(long),
         None => arg.get_short().is_some_and(|short| option == format!("-{short}")),
     };
-    let found = command.get_arguments().find(named);
-    found.is_some_and(|arg| arg.get_action().takes_values())
+    let argument = command.get_arguments().find(named);
+    argument.is_some_and(|arg| arg.get_action().takes_values())
 }
 
-/// Whether the parser's text quotes the user's input.
-fn repeats(kind: ErrorKind) -> bool {
+/// Returns whether the parser's message for this kind of error quotes the user's input.
+fn quotes_input(kind: ErrorKind) -> bool {
     matches!(
         kind,
         ErrorKind::UnknownArgument
@@ -106,35 +106,35 @@ fn repeats(kind: ErrorKind) -> bool {
     )
 }
 
-/// Describes the error without quoting the input: with verbs that take values, it may be one, and must not reach a log.
-fn unrepeated(error: &clap::Error, verb: &str) -> Error {
+/// Describes the error without quoting the input, which may be a secret value and must not reach a log.
+fn error_without_input(error: &clap::Error, verb: &str) -> Error {
     let text = |kind: ContextKind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
-    let told = match (error.kind(), text(ContextKind::InvalidArg)) {
+    let report = match (error.kind(), text(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, _) | (_, None) if verb == "run" => {
-            usage("an argument is not known").because("the command and its words stand after '--'")
+            usage("an argument is not known").because("the command and its arguments must come after '--'")
         }
         (ErrorKind::UnknownArgument, _) | (_, None) => usage("an argument is not known"),
         (_, Some(argument)) => {
-            let told = usage(format!("what was given for '{argument}' cannot be used"));
+            let report = usage(format!("what was given for '{argument}' cannot be used"));
             // Our own parsers' messages are safe: they name a place or a format, never the input.
             error
                 .source()
                 .into_iter()
-                .fold(told, |told, why| told.because(why.to_string()))
+                .fold(report, |report, cause| report.because(cause.to_string()))
         }
     };
-    let told = match text(ContextKind::SuggestedArg) {
-        Some(similar) => told.because(format!("a similar one exists: '{similar}'")),
-        None => told,
+    let report = match text(ContextKind::SuggestedArg) {
+        Some(similar) => report.because(format!("a similar one exists: '{similar}'")),
+        None => report,
     };
     let instead = match verb {
         "run" => "store a key first, with symbolon put PATH",
         _ => "values come from @file, - or a prompt",
     };
-    told.because(format!("it is not repeated here, since it may be a value; {instead}"))
+    report.because(format!("it is not repeated here, since it may be a value; {instead}"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `access`: an agent's rights, or the principals with a right to a secret, from the policies in force.
+//! `access`: shows what an agent may access, or who may access a secret, according to the active policies.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +40,7 @@ pub(crate) struct Access {
     action: Action,
 }
 
+/// Returns the parser for `--action`.
 pub(super) fn action() -> impl TypedValueParser<Value = Action> {
     PossibleValuesParser::new(
         Action::ALL
@@ -53,6 +54,7 @@ pub(super) fn action() -> impl TypedValueParser<Value = Action> {
     })
 }
 
+/// Runs `access`.
 pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, Error> {
     let path = access.path.as_deref().map(secret_path).transpose()?;
     if path.is_none() && access.agent.is_none() {
@@ -74,26 +76,26 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let [agent] = principals.as_slice() else {
             return Err(usage("name an agent or a path"));
         };
-        if let Some(why) = refused(agent, "", now_ms) {
-            say(&format!("note: {} is {why}: nodes refuse all its requests", agent.name));
+        if let Some(reason) = blocking_state(agent, "", now_ms) {
+            say(&format!("note: {} is {reason}: nodes deny all its requests", agent.name));
         }
-        for one in &agent.suspensions {
+        for suspension in &agent.suspensions {
             say(&format!(
                 "note: it is suspended from {}",
-                super::agent_change::suspension(one)
+                super::agent_change::suspension(suspension)
             ));
         }
         let rules = rules(&set, agent, access.action, None)?;
-        let nothing = format!("no policy lets {} {}", agent.name, access.action.name());
+        let empty_message = format!("no policy lets {} {}", agent.name, access.action.name());
         let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
-        let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|one| rule(one, &set)).collect();
-        settings.output.list(&records, &nothing)?;
+        let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|applicable| rule(applicable, &set)).collect();
+        settings.output.list(&records, &empty_message)?;
         return Ok(DONE);
     };
-    let records = each_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
-        allowed(
+    let records = map_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
+        verdict_record(
             name,
-            principal.and_then(|principal| refused(principal, path, now_ms)),
+            principal.and_then(|principal| blocking_state(principal, path, now_ms)),
             verdict,
         )
     })?;
@@ -110,33 +112,35 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     Ok(DONE)
 }
 
-/// The principals, and the groups of jobs, that may do this with a secret.
-fn each_allowed<T>(
+/// Calls `render` for each principal and each group of jobs that may perform the action on a secret, and collects the
+/// results.
+fn map_allowed<T>(
     set: &PolicySet,
     principals: &[v1::Principal],
     (action, path): (Action, &str),
-    shown: impl Fn(&str, Option<&v1::Principal>, Verdict<'_>) -> T,
+    render: impl Fn(&str, Option<&v1::Principal>, Verdict<'_>) -> T,
 ) -> Result<Vec<T>, Error> {
     let resource = Resource::Secret { tenant: TENANT, path };
-    let mut all = Vec::new();
+    let mut results = Vec::new();
     for principal in principals {
         let rules = rules(set, principal, action, Some(resource))?;
-        all.extend(verdict(&rules).map(|verdict| shown(&principal.name, Some(principal), verdict)));
+        results.extend(verdict(&rules).map(|verdict| render(&principal.name, Some(principal), verdict)));
     }
-    for group in jobs(set) {
+    for group in job_groups(set) {
         let rules = rules_of_job(set, &group, action, resource)?;
-        all.extend(verdict(&rules).map(|verdict| shown(&group, None, verdict)));
+        results.extend(verdict(&rules).map(|verdict| render(&group, None, verdict)));
     }
-    Ok(all)
+    Ok(results)
 }
 
-/// All who may read a secret: their kind, unless they are jobs, and their name with the places of the policies.
+/// Returns everyone who may read a secret: the kind of principal (`None` for jobs), and the name with the locations of
+/// the permitting policies.
 pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<Wire>, String)>, Error> {
     let set = in_force(&while_waiting("asking for the policies", client.policies()).await?)?;
     let principals = while_waiting("asking for principals", client.principals())
         .await?
         .principals;
-    each_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {
+    map_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {
         let places = verdict
             .permits
             .iter()
@@ -146,13 +150,14 @@ pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<W
     })
 }
 
+/// Returns the policy rules that apply when a principal performs an action, on one resource or on any.
 pub(super) fn rules(
     set: &PolicySet,
     principal: &v1::Principal,
     action: Action,
     resource: Option<Resource<'_>>,
 ) -> Result<Vec<Rule>, Error> {
-    let bad = |what: String| Error::new(Code::Internal, what);
+    let internal_error = |message: String| Error::new(Code::Internal, message);
     let kind = match Wire::from_number(principal.kind) {
         Some(Wire::Agent) => PrincipalKind::Agent,
         Some(Wire::Workload) => PrincipalKind::Workload,
@@ -160,33 +165,34 @@ pub(super) fn rules(
         Some(Wire::Gateway) => PrincipalKind::Gateway,
         Some(Wire::Node) => PrincipalKind::Node,
         Some(Wire::Person) => PrincipalKind::Person,
-        None => return Err(bad(format!("{} is of an unknown kind", principal.name))),
+        None => return Err(internal_error(format!("{} is of an unknown kind", principal.name))),
     };
     if action == Action::Approve && !matches!(kind, PrincipalKind::Person | PrincipalKind::Operator) {
         return Ok(Vec::new());
     }
     let id = principal.id.as_ref().try_into();
-    let asked = Principal {
+    let subject = Principal {
         kind,
-        id: id.map_err(|_| bad(format!("{} has no valid id", principal.name)))?,
+        id: id.map_err(|_| internal_error(format!("{} has no valid id", principal.name)))?,
         name: &principal.name,
         groups: &principal.groups,
         owner: &principal.owner,
         purpose: &principal.purpose,
         claims: &[],
     };
-    set.rules(asked, action, resource)
+    set.rules(subject, action, resource)
         .map_err(|error| Error::new(Code::BadPolicy, error.to_string()))
 }
 
-/// The jobs that policies name, as `PLATFORM:CLAIM=VALUE`.
-fn jobs(set: &PolicySet) -> BTreeSet<String> {
+/// Returns the groups of jobs that policies name, as `PLATFORM:CLAIM=VALUE`.
+fn job_groups(set: &PolicySet) -> BTreeSet<String> {
     let groups = set.names().filter(|name| name.kind == "Group" && name.id.contains(':'));
     groups.map(|name| name.id).collect()
 }
 
+/// Returns the policy rules that apply when a job in `group` performs an action on a resource.
 fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource<'_>) -> Result<Vec<Rule>, Error> {
-    let asked = Principal {
+    let subject = Principal {
         kind: PrincipalKind::Job,
         id: &[0; 16],
         name: group,
@@ -198,24 +204,25 @@ fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource
     // Jobs have no other actions.
     match action {
         Action::Read | Action::List | Action::ReadMetadata => set
-            .rules(asked, action, Some(resource))
+            .rules(subject, action, Some(resource))
             .map_err(|error| Error::new(Code::BadPolicy, error.to_string())),
         _ => Ok(Vec::new()),
     }
 }
 
-/// Why nodes refuse all requests of a principal for this path.
-fn refused(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'static str> {
-    match principal.suspended || principal.suspensions.iter().any(|one| one.covers(path)) {
+/// Returns the reason why nodes deny all requests of a principal for this path, if they do.
+fn blocking_state(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'static str> {
+    match principal.suspended || principal.suspensions.iter().any(|suspension| suspension.covers(path)) {
         true => Some("suspended"),
         false => expired(principal, now_ms).then_some("expired"),
     }
 }
 
+/// Returns the output record for a policy rule.
 fn rule(rule: &Rule, set: &PolicySet) -> Record {
     let condition = match (&rule.policy.note, rule.conditional) {
         (Some(note), _) => note.to_string(),
-        (None, true) if set.asking_for_approvals().any(|one| *one == rule.policy) => "depends on approvals".to_owned(),
+        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule.policy) => "depends on approvals".to_owned(),
         (None, true) => "if its condition holds".to_owned(),
         (None, false) => String::new(),
     };
@@ -227,15 +234,16 @@ fn rule(rule: &Rule, set: &PolicySet) -> Record {
         .with("place", format!("{}:{}", rule.policy.file, rule.policy.line))
 }
 
-/// A principal may perform the action: always, or depending on circumstances.
+/// The finding that a principal may perform an action, either always or under conditions.
 struct Verdict<'a> {
-    depends: bool,
+    is_conditional_access: bool,
+    /// The policies that permit the action.
     permits: Vec<&'a PolicyRef>,
-    /// Policies that may forbid it, depending on circumstances.
+    /// The policies that may forbid the action, depending on their conditions.
     forbids: Vec<&'a PolicyRef>,
 }
 
-/// `None` if the principal may not perform the action, whatever the circumstances.
+/// Combines the rules into a verdict. Returns `None` if the principal may never perform the action.
 fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
     let (permits, forbids): (Vec<&Rule>, Vec<&Rule>) =
         rules.iter().partition(|rule| rule.policy.effect == Effect::Permit);
@@ -243,26 +251,27 @@ fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
         return None;
     }
     Some(Verdict {
-        depends: !forbids.is_empty() || permits.iter().all(|rule| rule.conditional),
+        is_conditional_access: !forbids.is_empty() || permits.iter().all(|rule| rule.conditional),
         permits: permits.iter().map(|rule| &rule.policy).collect(),
         forbids: forbids.iter().map(|rule| &rule.policy).collect(),
     })
 }
 
-fn allowed(name: &str, refused: Option<&str>, verdict: Verdict<'_>) -> Record {
-    let named = |policies: Vec<&PolicyRef>| {
+/// Returns the output record for a principal that policies allow to perform the action.
+fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>) -> Record {
+    let policy_names = |policies: Vec<&PolicyRef>| {
         let names = policies.iter().map(|policy| match &policy.note {
             Some(note) => format!("{} ({note})", policy.id),
             None => policy.id.to_string(),
         });
         names.collect::<Vec<_>>()
     };
-    let access = if verdict.depends { "depends" } else { "yes" };
+    let access = if verdict.is_conditional_access { "depends" } else { "yes" };
     Record::new()
         .with("name", name)
-        .with("access", refused.unwrap_or(access))
-        .with("permitted_by", named(verdict.permits))
-        .with("unless", named(verdict.forbids))
+        .with("access", blocked_reason.unwrap_or(access))
+        .with("permitted_by", policy_names(verdict.permits))
+        .with("unless", policy_names(verdict.forbids))
 }
 
 #[cfg(test)]
@@ -284,7 +293,7 @@ mod tests {
             text: text.into(),
         };
         let set = PolicySet::compile(&[source]).unwrap();
-        let says = |kind, groups: &[&str], owner: &str, path| {
+        let is_conditional = |kind, groups: &[&str], owner: &str, path| {
             let principal = v1::Principal {
                 id: vec![1; 16].into(),
                 kind,
@@ -295,14 +304,14 @@ mod tests {
             };
             let resource = Resource::Secret { tenant: TENANT, path };
             let rules = rules(&set, &principal, Action::Read, Some(resource)).unwrap();
-            verdict(&rules).map(|verdict| verdict.depends)
+            verdict(&rules).map(|verdict| verdict.is_conditional_access)
         };
         let (agent, workload) = (1, 2);
-        assert_eq!(says(agent, &["billing"], "bob", "prod/stripe/key"), Some(true));
-        assert_eq!(says(workload, &["billing"], "bob", "prod/stripe/key"), Some(false));
-        assert_eq!(says(workload, &["billing"], "bob", "test/key"), None);
-        assert_eq!(says(workload, &[], "ada", "test/key"), Some(false));
-        assert_eq!(says(workload, &[], "ada", "prod/root"), None);
-        assert_eq!(says(workload, &["admins"], "ada", "prod/root"), Some(false));
+        assert_eq!(is_conditional(agent, &["billing"], "bob", "prod/stripe/key"), Some(true));
+        assert_eq!(is_conditional(workload, &["billing"], "bob", "prod/stripe/key"), Some(false));
+        assert_eq!(is_conditional(workload, &["billing"], "bob", "test/key"), None);
+        assert_eq!(is_conditional(workload, &[], "ada", "test/key"), Some(false));
+        assert_eq!(is_conditional(workload, &[], "ada", "prod/root"), None);
+        assert_eq!(is_conditional(workload, &["admins"], "ada", "prod/root"), Some(false));
     }
 }

@@ -1,4 +1,4 @@
-//! `agent register|list|remove`, and the grammar of all verbs of `agent`.
+//! `agent register|list|remove`, and the arguments of all `agent` subcommands.
 
 use std::path::{Path, PathBuf};
 
@@ -127,6 +127,7 @@ enum Kind {
 }
 
 impl Kind {
+    /// Returns the number of this kind in the wire protocol.
     fn number(self) -> u32 {
         match self {
             Self::Agent => PrincipalKind::Agent as u32,
@@ -137,13 +138,14 @@ impl Kind {
     }
 }
 
+/// Runs a subcommand of `agent`.
 pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Agent::Register(register) => {
             let public = Public::load(&register.public)?;
             register.groups.iter().try_for_each(|group| check_group(group))?;
             let client = connect(settings).await?;
-            unnamed_groups(&client, &register.groups).await?;
+            note_unused_groups(&client, &register.groups).await?;
             let expires_ms = register.expires.ms()?;
             let groups = match register.groups.as_slice() {
                 [] => "no group".to_owned(),
@@ -161,7 +163,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
                 .with("expires", time(expires_ms));
             let next = format!(
                 "symbolon --identity {} get PATH   (what policies allow it: symbolon policy show)",
-                private_half(&register.public).display()
+                private_identity_path(&register.public).display()
             );
             let next = match register.kind {
                 Kind::Person => "symbolon allow AGENT --read PATH --if-approved-by GROUP --expires 365d".to_owned(),
@@ -190,24 +192,24 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
         Agent::Invite(verb) => invite(&connect(settings).await?, verb, settings).await,
         Agent::List => {
             let client = connect(settings).await?;
-            let found = while_waiting("asking for principals", client.principals()).await?;
+            let response = while_waiting("asking for principals", client.principals()).await?;
             let now_ms = now_ms()?;
-            let records: Vec<Record> = found.principals.iter().map(|one| listed(one, now_ms)).collect();
+            let records: Vec<Record> = response.principals.iter().map(|principal| principal_record(principal, now_ms)).collect();
             settings.output.list(&records, "nobody is registered")?;
             Ok(DONE)
         }
         Agent::Remove { agent, saving } => {
             let client = connect(settings).await?;
-            let found = find_agent(&client, agent).await?;
-            let told = (
-                format!("{} is removed: new requests get nothing", found.name),
+            let principal = find_agent(&client, agent).await?;
+            let report = (
+                format!("{} is removed: new requests get nothing", principal.name),
                 Record::new()
-                    .with("name", found.name.as_str())
-                    .with("principal", hex::encode(&found.id)),
+                    .with("name", principal.name.as_str())
+                    .with("principal", hex::encode(&principal.id)),
                 "symbolon agent list".to_owned(),
             );
-            let payload = Payload::Remove(v1::RemovePrincipal { id: found.id });
-            submit(&client, payload, told, saving, settings).await
+            let payload = Payload::Remove(v1::RemovePrincipal { id: principal.id });
+            submit(&client, payload, report, saving, settings).await
         }
         Agent::Change(verb) => change(verb, settings).await,
         Agent::Suspend {
@@ -221,15 +223,15 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
     }
 }
 
-/// Refuses a group that nodes would refuse, before anybody signs the command.
+/// Rejects a group name that nodes would reject, before anybody signs the command.
 pub(super) fn check_group(group: &str) -> Result<(), Error> {
     let shown = symbolon_cli_common::output::printable(group);
     if group == "operators" {
-        return Err(usage("the group 'operators' is that of the roster").next("symbolon operator add"));
+        return Err(usage("the group 'operators' is reserved for the roster's operators").next("symbolon operator add"));
     }
     GroupName::parse(group)
         .map(|_| ())
-        .map_err(|bad| Error::new(Code::BadPath, format!("the group '{shown}': {bad}")))
+        .map_err(|error| Error::new(Code::BadPath, format!("the group '{shown}': {error}")))
 }
 
 /// Submits or saves a change, with the number of operator signatures that the cluster requires.
@@ -254,52 +256,53 @@ pub(super) async fn submit(
     submit_or_save(client, change, saving, settings).await
 }
 
+/// Returns whether a principal's registration has expired.
 pub(super) fn expired(principal: &v1::Principal, now_ms: u64) -> bool {
     principal.expires_ms != 0 && principal.expires_ms <= now_ms
 }
 
-/// The private half of a public file: `bot.identity` for `bot.identity.pub`.
-fn private_half(public: &Path) -> PathBuf {
+/// Returns the private identity file that belongs to a public one: `bot.identity` for `bot.identity.pub`.
+fn private_identity_path(public: &Path) -> PathBuf {
     match public.extension().is_some_and(|extension| extension == "pub") {
         true => public.with_extension(""),
         false => PathBuf::from("FILE"),
     }
 }
 
-/// Names the groups that no policy mentions: membership in them gives no rights.
-pub(super) async fn unnamed_groups(client: &Client, groups: &[String]) -> Result<(), Error> {
+/// Prints a note about groups that no policy mentions, because membership in them grants no access.
+pub(super) async fn note_unused_groups(client: &Client, groups: &[String]) -> Result<(), Error> {
     if groups.is_empty() {
         return Ok(());
     }
     let policies = while_waiting("asking for the policies", client.policies()).await?;
-    // A later build may have set policies that this one does not know, and this is only a note.
+    // A later build may have applied policies that this build cannot compile, and this is only a note.
     let Ok(set) = in_force(&policies) else { return Ok(()) };
-    let names = |group: &&String| !set.names().any(|name| name.kind == "Group" && name.id == **group);
-    let unnamed: Vec<&str> = groups.iter().filter(names).map(String::as_str).collect();
+    let is_unused = |group: &&String| !set.names().any(|name| name.kind == "Group" && name.id == **group);
+    let unnamed: Vec<&str> = groups.iter().filter(is_unused).map(String::as_str).collect();
     if !unnamed.is_empty() {
         say(&format!(
-            "note: no policy names the group {}, so it gives no rights",
+            "note: no policy names the group {}, so it grants no access",
             unnamed.join(", ")
         ));
     }
     Ok(())
 }
 
-/// The registered agent with this name or id. Operators are refused: other commands change them.
+/// Returns the registered agent with this name or id. Fails for operators, because other commands change them.
 pub(super) async fn find_agent(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
-    let found = find(client, agent).await?;
-    match found.kind == PrincipalKind::Operator as u32 {
-        true => Err(usage(format!("{} is an operator", found.name)).next("symbolon operator --help")),
-        false => Ok(found),
+    let principal = find(client, agent).await?;
+    match principal.kind == PrincipalKind::Operator as u32 {
+        true => Err(usage(format!("{} is an operator", principal.name)).next("symbolon operator --help")),
+        false => Ok(principal),
     }
 }
 
-/// The registered principal with this name or id.
+/// Returns the registered principal with this name or id.
 pub(super) async fn find(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
-    let found = while_waiting("asking for principals", client.principals()).await?;
-    let all = found.principals;
-    let exact = |one: &&v1::Principal| one.name == agent || hex::encode(&one.id) == agent;
-    let short = |one: &&v1::Principal| one.name.rsplit('/').next() == Some(agent);
+    let response = while_waiting("asking for principals", client.principals()).await?;
+    let all = response.principals;
+    let exact = |principal: &&v1::Principal| principal.name == agent || hex::encode(&principal.id) == agent;
+    let short = |principal: &&v1::Principal| principal.name.rsplit('/').next() == Some(agent);
     if let Some(known) = all.iter().find(exact) {
         return Ok(known.clone());
     }
@@ -308,13 +311,13 @@ pub(super) async fn find(client: &Client, agent: &str) -> Result<v1::Principal, 
         [] => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}")).next("symbolon agent list")),
         [known] => Ok((*known).clone()),
         several => {
-            let names: Vec<&str> = several.iter().map(|one| one.name.as_str()).collect();
+            let names: Vec<&str> = several.iter().map(|principal| principal.name.as_str()).collect();
             Err(usage(format!("{shown} may be {}", names.join(" or "))).next("write the whole name"))
         }
     }
 }
 
-fn listed(principal: &v1::Principal, now_ms: u64) -> Record {
+fn principal_record(principal: &v1::Principal, now_ms: u64) -> Record {
     let kind = PrincipalKind::from_number(principal.kind).map_or("unknown", PrincipalKind::name);
     Record::new()
         .with("name", principal.name.as_str())
@@ -345,7 +348,7 @@ mod tests {
             keys: vec![Bytes::from_static(b"x")],
             ..v1::Principal::default()
         };
-        let record = format!("{:?}", listed(&principal, 0));
+        let record = format!("{:?}", principal_record(&principal, 0));
         assert!(record.contains("unknown") && record.contains("not a key"), "{record}");
     }
 }

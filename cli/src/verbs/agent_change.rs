@@ -13,7 +13,7 @@ use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use super::agent::{check_group, expired, find_agent, submit, unnamed_groups};
+use super::agent::{check_group, expired, find_agent, submit, note_unused_groups};
 use crate::verbs::command::Saving;
 use crate::verbs::identity::Public;
 
@@ -40,7 +40,7 @@ pub(crate) struct AgentChange {
     saving: Saving,
 }
 
-/// `agent change`.
+/// Runs `agent change`.
 pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<u8, Error> {
     change.join.iter().try_for_each(|group| check_group(group))?;
     for (flag, text) in [("--owner", &change.owner), ("--purpose", &change.purpose)] {
@@ -49,38 +49,38 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
         }
     }
     let client = connect(settings).await?;
-    let found = changeable(&client, &change.agent).await?;
-    unnamed_groups(&client, &change.join).await?;
-    let mut done = Vec::new();
-    let mut asked = following(&found);
+    let principal = find_changeable_agent(&client, &change.agent).await?;
+    note_unused_groups(&client, &change.join).await?;
+    let mut changes = Vec::new();
+    let mut request = empty_change(&principal);
     if let Some(expires) = change.expires {
-        asked.expires_ms = expires.ms()?;
-        done.push(format!("until {}", show_ms(asked.expires_ms)));
+        request.expires_ms = expires.ms()?;
+        changes.push(format!("until {}", show_ms(request.expires_ms)));
     }
     if !change.join.is_empty() || !change.leave.is_empty() {
-        let names = groups(&found, &change.join, &change.leave)?;
-        done.push(match names.as_slice() {
+        let names = groups(&principal, &change.join, &change.leave)?;
+        changes.push(match names.as_slice() {
             [] => "in no group".to_owned(),
             names => format!("in {}", names.join(", ")),
         });
-        asked.groups = Some(v1::Groups { names });
+        request.groups = Some(v1::Groups { names });
     }
     if let Some(owner) = &change.owner {
-        asked.owner.clone_from(owner);
-        done.push(format!("owned by {owner}"));
+        request.owner.clone_from(owner);
+        changes.push(format!("owned by {owner}"));
     }
     if let Some(purpose) = &change.purpose {
-        asked.purpose.clone_from(purpose);
-        done.push(format!("for {purpose:?}"));
+        request.purpose.clone_from(purpose);
+        changes.push(format!("for {purpose:?}"));
     }
-    if done.is_empty() {
+    if changes.is_empty() {
         return Err(usage("nothing to change").next("give --expires, --join, --leave, --owner or --purpose"));
     }
-    let told = told(&found, &format!("is registered {} now", done.join(", ")));
-    submit(&client, Payload::Change(asked), told, &change.saving, settings).await
+    let report = change_report(&principal, &format!("is registered {} now", changes.join(", ")));
+    submit(&client, Payload::Change(request), report, &change.saving, settings).await
 }
 
-/// `agent suspend`.
+/// Runs `agent suspend`.
 pub(super) async fn suspend(
     agent: &str,
     (path, term): (Option<&str>, Option<std::time::Duration>),
@@ -88,9 +88,9 @@ pub(super) async fn suspend(
     settings: &Settings,
 ) -> Result<u8, Error> {
     let client = connect(settings).await?;
-    let found = changeable(&client, agent).await?;
-    let id = found.id.clone();
-    let (payload, what) = if path.is_none() && term.is_none() {
+    let principal = find_changeable_agent(&client, agent).await?;
+    let id = principal.id.clone();
+    let (payload, summary) = if path.is_none() && term.is_none() {
         (
             Payload::Suspend(v1::SuspendPrincipal { id }),
             "is suspended: nodes refuse its requests".to_owned(),
@@ -111,7 +111,7 @@ pub(super) async fn suspend(
                     .next(format!("for a time, write --for {path}")));
             }
             symbolon_cli_common::output::say(&format!(
-                "warning: there is nothing in {path}, so this takes nothing away yet; check its spelling"
+                "warning: there is nothing in {path}, so this has no effect yet; check its spelling"
             ));
         }
         let now_ms = client.ask_the_time().await;
@@ -119,120 +119,121 @@ pub(super) async fn suspend(
             path: path.map(|path| path.to_string()).unwrap_or_default(),
             until_ms: term.map_or(0, |term| now_ms.saturating_add(symbolon_cli_common::times::ms(term))),
         };
-        let others = found
+        let others = principal
             .suspensions
             .iter()
             .filter(|old| !new.includes(old))
             .chain([&new])
             .map(suspension);
-        let what = format!("is suspended from {}", Vec::from_iter(others).join(", and from "));
+        let summary = format!("is suspended from {}", Vec::from_iter(others).join(", and from "));
         (
             Payload::Limit(v1::LimitPrincipal {
                 id,
                 suspension: Some(new),
             }),
-            what,
+            summary,
         )
     };
-    let (done, record, _) = told(&found, &what);
-    let next = format!("symbolon agent resume {}   (ends all its suspensions)", found.name);
+    let (done, record, _) = change_report(&principal, &summary);
+    let next = format!("symbolon agent resume {}   (ends all its suspensions)", principal.name);
     submit(&client, payload, (done, record, next), saving, settings).await
 }
 
-/// `prod/finance until 2027-01-15T07:20:00.000Z`.
-pub(super) fn suspension(one: &v1::Suspension) -> String {
-    let until = if one.until_ms == 0 {
+/// Formats a suspension, such as `prod/finance until 2027-01-15T07:20:00.000Z`.
+pub(super) fn suspension(suspension: &v1::Suspension) -> String {
+    let until = if suspension.until_ms == 0 {
         "it is resumed".to_owned()
     } else {
-        show_ms(one.until_ms)
+        show_ms(suspension.until_ms)
     };
-    format!("{} until {until}", one.scope())
+    format!("{} until {until}", suspension.scope())
 }
 
-/// `agent resume`.
+/// Runs `agent resume`.
 pub(super) async fn resume(agent: &str, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
-    let found = changeable(&client, agent).await?;
-    if !found.suspended && found.suspensions.is_empty() {
-        return Err(usage(format!("{} is not suspended", found.name)).next("symbolon agent list"));
+    let principal = find_changeable_agent(&client, agent).await?;
+    if !principal.suspended && principal.suspensions.is_empty() {
+        return Err(usage(format!("{} is not suspended", principal.name)).next("symbolon agent list"));
     }
     let payload = Payload::Change(v1::ChangePrincipal {
         resume: true,
-        ..following(&found)
+        ..empty_change(&principal)
     });
-    let told = told(&found, "is served again");
-    submit(&client, payload, told, saving, settings).await
+    let report = change_report(&principal, "is served again");
+    submit(&client, payload, report, saving, settings).await
 }
 
-/// `agent rekey`.
+/// Runs `agent rekey`.
 pub(super) async fn rekey(agent: &str, keys: &[PathBuf], saving: &Saving, settings: &Settings) -> Result<u8, Error> {
     let publics = keys
         .iter()
         .map(|path| Public::load(path))
         .collect::<Result<Vec<_>, _>>()?;
     let client = connect(settings).await?;
-    let found = find_agent(&client, agent).await?;
-    let keys = replacing(&found, &publics, now_ms()?)?;
-    let refused = found.keys.iter().filter(|key| !keys.contains(key)).count();
-    let told = told(
-        &found,
+    let principal = find_agent(&client, agent).await?;
+    let keys = replacement_keys(&principal, &publics, now_ms()?)?;
+    let revoked = principal.keys.iter().filter(|key| !keys.contains(key)).count();
+    let report = change_report(
+        &principal,
         &format!(
-            "has {} now; {refused} of its {} before are refused",
+            "has {} now; {revoked} of its {} before are refused",
             counted(keys.len(), "key", "keys"),
-            found.keys.len()
+            principal.keys.len()
         ),
     );
-    let payload = match found.revision {
-        0 => Payload::Rekey(v1::RekeyPrincipal { id: found.id, keys }),
+    let payload = match principal.revision {
+        0 => Payload::Rekey(v1::RekeyPrincipal { id: principal.id, keys }),
         _ => Payload::Change(v1::ChangePrincipal {
             keys,
-            ..following(&found)
+            ..empty_change(&principal)
         }),
     };
-    submit(&client, payload, told, saving, settings).await
+    submit(&client, payload, report, saving, settings).await
 }
 
-/// The agent; fails if the cluster cannot change agents yet.
-async fn changeable(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
-    let found = find_agent(client, agent).await?;
-    if found.revision == 0 {
+/// Returns the agent with this name or id. Fails if the cluster cannot change agents yet.
+async fn find_changeable_agent(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
+    let principal = find_agent(client, agent).await?;
+    if principal.revision == 0 {
         let message = "the cluster cannot change agents yet: a node runs an earlier version";
         return Err(Error::new(Code::UnknownVersion, message).next("upgrade all nodes: symbolon status names versions"));
     }
-    Ok(found)
+    Ok(principal)
 }
 
-/// An empty change, which nodes refuse if another change comes first.
-fn following(found: &v1::Principal) -> v1::ChangePrincipal {
+/// Returns an empty change to the agent's current revision. Nodes reject it if another change is applied first.
+fn empty_change(principal: &v1::Principal) -> v1::ChangePrincipal {
     v1::ChangePrincipal {
-        id: found.id.clone(),
-        previous: found.revision,
+        id: principal.id.clone(),
+        previous: principal.revision,
         ..v1::ChangePrincipal::default()
     }
 }
 
-fn told(found: &v1::Principal, done: &str) -> (String, Record, String) {
+/// Returns the success message, the output record and the next step for a change of an agent.
+fn change_report(principal: &v1::Principal, done: &str) -> (String, Record, String) {
     let record = Record::new()
-        .with("name", found.name.as_str())
-        .with("principal", hex::encode(&found.id));
+        .with("name", principal.name.as_str())
+        .with("principal", hex::encode(&principal.id));
     (
-        format!("{} {done}", found.name),
+        format!("{} {done}", principal.name),
         record,
         "symbolon agent list".to_owned(),
     )
 }
 
-/// Its groups after it joined some and left others.
-fn groups(found: &v1::Principal, join: &[String], leave: &[String]) -> Result<Vec<String>, Error> {
-    if let Some(absent) = leave.iter().find(|group| !found.groups.contains(group)) {
-        let told = format!(
+/// Returns the agent's groups after it has joined `join` and left `leave`.
+fn groups(principal: &v1::Principal, join: &[String], leave: &[String]) -> Result<Vec<String>, Error> {
+    if let Some(absent) = leave.iter().find(|group| !principal.groups.contains(group)) {
+        let message = format!(
             "{} is not in the group '{}'",
-            found.name,
+            principal.name,
             symbolon_cli_common::output::printable(absent)
         );
-        return Err(usage(told).because(format!("it is in: {}", found.groups.join(", "))));
+        return Err(usage(message).because(format!("it is in: {}", principal.groups.join(", "))));
     }
-    let mut groups = found.groups.clone();
+    let mut groups = principal.groups.clone();
     groups.retain(|group| !leave.contains(group));
     for group in join {
         if !groups.contains(group) {
@@ -242,29 +243,29 @@ fn groups(found: &v1::Principal, join: &[String], leave: &[String]) -> Result<Ve
     Ok(groups)
 }
 
-/// The keys that replace the present ones; fails if the agent could not act with them.
-fn replacing(found: &v1::Principal, publics: &[Public], now_ms: u64) -> Result<Vec<Bytes>, Error> {
-    let (name, id) = (&found.name, hex::encode(&found.id));
-    let refused = |what: String| {
-        usage(what).next(format!(
+/// Returns the keys that replace the agent's current keys. Fails if the agent could not use them.
+fn replacement_keys(principal: &v1::Principal, publics: &[Public], now_ms: u64) -> Result<Vec<Bytes>, Error> {
+    let (name, id) = (&principal.name, hex::encode(&principal.id));
+    let rejection = |message: String| {
+        usage(message).next(format!(
             "symbolon identity new {name} --principal {id} --out new.identity"
         ))
     };
-    if expired(found, now_ms) {
+    if expired(principal, now_ms) {
         let what = format!("{name} has expired; nodes would refuse its new keys as well");
         return Err(usage(what).next(format!("symbolon agent change {name} --expires 90d")));
     }
-    let stranger = |public: &&Public| public.principal.bytes().as_slice() != found.id;
-    if let Some(other) = publics.iter().find(stranger) {
-        return Err(refused(format!(
+    let is_for_other_principal = |public: &&Public| public.principal.bytes().as_slice() != principal.id;
+    if let Some(other) = publics.iter().find(is_for_other_principal) {
+        return Err(rejection(format!(
             "this key was made for principal {}; {name} is registered as {id}",
             other.principal
         )));
     }
     let spki = |public: &Public| Bytes::copy_from_slice(public.key.spki());
     let keys: Vec<Bytes> = publics.iter().map(spki).collect();
-    if keys.iter().all(|key| found.keys.contains(key)) && found.keys.iter().all(|key| keys.contains(key)) {
-        return Err(refused(format!(
+    if keys.iter().all(|key| principal.keys.contains(key)) && principal.keys.iter().all(|key| keys.contains(key)) {
+        return Err(rejection(format!(
             "{name} has these keys already; nothing would be refused"
         )));
     }
@@ -277,16 +278,16 @@ mod tests {
 
     #[test]
     fn an_agent_joins_and_leaves_groups() {
-        let found = v1::Principal {
+        let principal = v1::Principal {
             groups: vec!["billing".into(), "trial".into()],
             ..v1::Principal::default()
         };
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(
-            groups(&found, &names(&["invoices", "billing"]), &names(&["trial"])).unwrap(),
+            groups(&principal, &names(&["invoices", "billing"]), &names(&["trial"])).unwrap(),
             ["billing", "invoices"]
         );
-        let absent = groups(&found, &[], &names(&["Trial"])).unwrap_err();
+        let absent = groups(&principal, &[], &names(&["Trial"])).unwrap_err();
         assert!(absent.to_string().contains("it is in: billing, trial"), "{absent}");
     }
 }

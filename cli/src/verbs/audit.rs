@@ -1,5 +1,5 @@
-//! `audit tail|verify|export`, and the grammar of all verbs of `audit`. Every node keeps its own log; a query combines
-//! all of them.
+//! `audit tail|verify|export`, and the arguments of all `audit` subcommands. Every node keeps its own log; a query
+//! combines all of them.
 
 use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Write};
@@ -95,13 +95,14 @@ pub(crate) struct Verify {
     genesis: Option<Hash>,
 }
 
+/// Parses a genesis hash from 64 hex digits.
 fn genesis_hash(text: &str) -> Result<Hash, String> {
     let bytes = hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or_else(|| "a hash has 64 hex digits; `symbolon init check` prints it".to_owned())
 }
 
 impl Verify {
-    /// The genesis hash that files are checked against.
+    /// Returns the genesis hash against which files are verified.
     fn pinned(&self, settings: &Settings) -> Result<Hash, Error> {
         match self.genesis {
             Some(hash) => Ok(hash),
@@ -133,6 +134,7 @@ enum ExportFormat {
     Jsonl,
 }
 
+/// Runs a subcommand of `audit`.
 pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Audit::Tail(tail) => self::tail(tail, settings).await,
@@ -144,8 +146,8 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 return lines(export, settings).await;
             }
             let (Some(node), Some(to)) = (export.node, &export.to) else {
-                let what = "a log is exported whole, from one node into a new folder";
-                return Err(usage(what).next("symbolon audit export --node 1 --to FOLDER, or --format jsonl"));
+                let message = "a log is exported whole, from one node into a new folder";
+                return Err(usage(message).next("symbolon audit export --node 1 --to FOLDER, or --format jsonl"));
             };
             if export.when.is_given() {
                 let what = "--since, --until and --archive are for --format jsonl: a log is exported whole";
@@ -161,12 +163,12 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                     )),
                 );
             }
-            let done = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
+            let result = while_waiting("fetching and verifying", audit::export(&client, node, to)).await?;
             say(&format!(
                 "symbolon audit verify --dir {} checks it again, offline",
                 to.display()
             ));
-            settings.output.one(&audited(&done))?;
+            settings.output.one(&verification_record(&result))?;
             Ok(DONE)
         }
     }
@@ -187,9 +189,9 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         }
         None => Box::new(std::io::stdout().lock()),
     };
-    let place = export.to.as_deref().unwrap_or_else(|| Path::new("standard output"));
+    let destination = export.to.as_deref().unwrap_or_else(|| Path::new("standard output"));
     let (mut count, mut stopped, mut closed, mut failed) = (0, false, false, None);
-    let (nodes, replaced) = with_replaced(&client, export.node).await?;
+    let (nodes, replaced) = current_and_replaced_nodes(&client, export.node).await?;
     for &node in replaced.iter().chain(&nodes) {
         let write = |entry: Entry| {
             count += 1;
@@ -197,7 +199,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
             written.map_err(|error| {
                 stopped = true;
                 closed |= export.to.is_none() && error.kind() == ErrorKind::BrokenPipe;
-                file(place, &error)
+                file(destination, &error)
             })
         };
         let span = export.when.span();
@@ -207,43 +209,44 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         };
         match scanned {
             Ok(scanned) => audit_search::missing(node, scanned),
-            // The reader is gone.
+            // The reader has closed the pipe.
             Err(_) if closed => return Ok(DONE),
             Err(error) if stopped => return Err(error),
             Err(error) => {
                 say(&format!(
-                    "warning: the log of node {node} is not whole here: {}",
+                    "warning: the log of node {node} is incomplete here: {}",
                     error.message
                 ));
                 failed = Some(error);
             }
         }
     }
-    out.flush().map_err(|error| file(place, &error))?;
+    out.flush().map_err(|error| file(destination, &error))?;
     if export.to.is_some() {
         say(&format!(
             "{} in {}",
             counted(count, "entry", "entries"),
-            place.display()
+            destination.display()
         ));
     }
     Ok(failed.map_or(DONE, |error| error.code.exit() as u8))
 }
 
+/// Runs `audit verify`.
 async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     if let Some(proof) = &verify.proof {
         return crate::verbs::prove::verify(proof, &verify.pinned(settings)?, settings);
     }
     if let Some(dir) = &verify.dir {
         let pinned = verify.pinned(settings)?;
-        let done = audit::verify_dir(dir, &pinned).map_err(|error| match error.code {
+        let result = audit::verify_dir(dir, &pinned).map_err(|error| match error.code {
             Code::AuditBroken => error.because(format!(
                 "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
                 dir.display()
             )),
             _ => error,
         })?;
-        settings.output.one(&audited(&done))?;
+        settings.output.one(&verification_record(&result))?;
         return Ok(DONE);
     }
     if verify.genesis.is_some() {
@@ -255,7 +258,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     let mut worst: Option<Error> = None;
     // Check them in parallel, so that the waits for unreachable nodes do not add up.
     let mut verifying = JoinSet::new();
-    for node in chosen(&client, verify.node).await? {
+    for node in selected_nodes(&client, verify.node).await? {
         let client = client.clone();
         verifying.spawn(async move { (node, audit::verify(&client, node).await) });
     }
@@ -263,7 +266,7 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     verified.sort_by_key(|(node, _)| *node);
     for (_, done) in verified {
         match done {
-            Ok(done) => records.push(audited(&done)),
+            Ok(done) => records.push(verification_record(&done)),
             Err(error) => {
                 symbolon_cli_common::failure::show(&error);
                 if worst.as_ref().is_none_or(|worst| worst.code != Code::AuditBroken) {
@@ -276,25 +279,26 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     Ok(worst.map_or(DONE, |error| error.code.exit() as u8))
 }
 
-fn audited(done: &Audited) -> Record {
+fn verification_record(result: &Audited) -> Record {
     Record::new()
-        .with("node", done.node)
+        .with("node", result.node)
         .with("verdict", "verified")
-        .with("entries", done.size)
-        .with("anchored", done.anchored)
-        .with("archived", done.archived)
-        .with("boots", done.boots)
-        .with("root", hex::encode(done.root))
+        .with("entries", result.size)
+        .with("anchored", result.anchored)
+        .with("archived", result.archived)
+        .with("boots", result.boots)
+        .with("root", hex::encode(result.root))
 }
 
-/// As [`chosen`], and the replaced nodes whose saved logs are wanted. Names the logs of lost nodes, which are left out.
-pub(super) async fn with_replaced(client: &Client, node: Option<u16>) -> Result<(Vec<u16>, Vec<u16>), Error> {
+/// Returns the nodes of [`selected_nodes`], and the replaced nodes whose saved logs are needed. Warns about the logs of
+/// lost nodes, which are omitted.
+pub(super) async fn current_and_replaced_nodes(client: &Client, node: Option<u16>) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let replaced = audit_saved::replaced_nodes(client)?;
     match node {
         Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),
-        Some(_) => Ok((chosen(client, node).await?, Vec::new())),
+        Some(_) => Ok((selected_nodes(client, node).await?, Vec::new())),
         None => {
-            let nodes = chosen(client, None).await?;
+            let nodes = selected_nodes(client, None).await?;
             for lost in client.roster().indices().iter().filter(|node| !nodes.contains(node)) {
                 say(&format!(
                     "warning: the log of node {lost} is missing, because operators declared that node lost"
@@ -305,8 +309,8 @@ pub(super) async fn with_replaced(client: &Client, node: Option<u16>) -> Result<
     }
 }
 
-/// The nodes that were asked for; without a choice all that operators have not declared lost.
-pub(super) async fn chosen(client: &Client, node: Option<u16>) -> Result<Vec<u16>, Error> {
+/// Returns the requested node or, by default, all nodes that operators have not declared lost.
+pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result<Vec<u16>, Error> {
     let mut all = client.roster().indices();
     match node {
         None => {
@@ -319,18 +323,19 @@ pub(super) async fn chosen(client: &Client, node: Option<u16>) -> Result<Vec<u16
     }
 }
 
+/// Runs `audit tail`.
 async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     let client = match tail.follow {
         true => connect_for_long(settings).await?,
         false => connect(settings).await?,
     };
-    let mut nodes = chosen(&client, tail.node).await?;
-    let (mut follower, mut patience) = (
+    let mut nodes = selected_nodes(&client, tail.node).await?;
+    let (mut follower, mut timeout) = (
         Follower::new(client.clone(), Cursor::new(), tail.limit),
         2 * settings.timeout,
     );
     loop {
-        let turn = while_waiting("asking for entries", follower.turn(&nodes, patience)).await?;
+        let turn = while_waiting("asking for entries", follower.turn(&nodes, timeout)).await?;
         for (node, error) in &turn.failed {
             say(&format!("warning: node {node}: {}", error.message));
         }
@@ -346,14 +351,15 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
         if !turn.more {
             tokio::time::sleep(FOLLOW_EVERY).await;
         }
-        patience = FOLLOW_EVERY;
+        timeout = FOLLOW_EVERY;
         if tail.node.is_none() {
-            // Others may have taken the places of lost ones.
+            // Lost nodes may have been replaced in the meantime.
             nodes = client.roster().indices();
         }
     }
 }
 
+/// Prints audit entries in the selected output format.
 fn show_all(entries: &[Entry], wide: bool, settings: &Settings) -> Result<(), Error> {
     if settings.output.for_people() && wide {
         let lines = entries.iter().map(|entry| format!("{}\n", printable(&line(entry))));
@@ -368,7 +374,8 @@ fn show_all(entries: &[Entry], wide: bool, settings: &Settings) -> Result<(), Er
     settings.output.list(&records, "no entries")
 }
 
-/// The fields that fit into one line, with the entry as node:index; and the policies that decided, for the line below.
+/// Returns the fields that fit into one line, with the entry as node:index, and the deciding policies for the line
+/// below.
 fn brief(entry: &Entry, now_ms: u64) -> (Record, String) {
     let leaf = &entry.leaf;
     let who = &leaf.principal_name;
@@ -382,6 +389,7 @@ fn brief(entry: &Entry, now_ms: u64) -> (Record, String) {
     (record, leaf.policies.join("; "))
 }
 
+/// Formats an audit entry as one line for people.
 fn line(entry: &Entry) -> String {
     let leaf = &entry.leaf;
     let who = if leaf.principal_name.is_empty() {
@@ -412,7 +420,7 @@ fn line(entry: &Entry) -> String {
     line
 }
 
-/// All fields of an entry.
+/// Returns a record with all fields of an entry.
 fn record(entry: &Entry) -> Record {
     let leaf = &entry.leaf;
     Record::new()
@@ -473,7 +481,7 @@ mod tests {
 
     #[test]
     fn an_invalid_path_cannot_pass_for_other_fields() {
-        let asked = |resource: &str| {
+        let line_for = |resource: &str| {
             let leaf = AuditLeaf {
                 action: "read".into(),
                 resource: resource.into(),
@@ -486,12 +494,12 @@ mod tests {
                 leaf,
             })
         };
-        let faked = asked("prod/key  allowed  permit \"all\"");
+        let faked = line_for("prod/key  allowed  permit \"all\"");
         assert!(
             faked.contains(r#" read "prod/key  allowed  permit \"all\""  refused"#),
             "{faked}"
         );
-        let reordered = asked("prod/\u{202e}yek");
+        let reordered = line_for("prod/\u{202e}yek");
         assert!(
             reordered.contains(r#" read "prod/\u{202e}yek"  refused"#),
             "{reordered}"

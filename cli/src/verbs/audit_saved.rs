@@ -19,7 +19,7 @@ use symbolon_wire::framed::read_framed;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 
-/// Returns the folder for the saved log of a node.
+/// Returns the directory for the saved log of a node.
 pub(super) fn folder(client: &Client, node: u16, settings: &Settings) -> PathBuf {
     let name = format!("{}-node-{node}", client.roster().cluster);
     settings.user_file.with_file_name("audit-logs").join(name)
@@ -70,6 +70,7 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
     Ok(())
 }
 
+/// Removes a directory with its contents, if it exists.
 fn remove(folder: &Path) -> Result<(), Error> {
     match std::fs::remove_dir_all(folder) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(file(folder, &error)),
@@ -77,14 +78,14 @@ fn remove(folder: &Path) -> Result<(), Error> {
     }
 }
 
-/// Verifies the saved log of a replaced node, and passes each entry in this span to `take`. Returns `None`, after a
+/// Verifies the saved log of a replaced node, and passes each entry in this span to `visit`. Returns `None`, after a
 /// warning, if this machine has no such log.
 pub(super) fn scan(
     client: &Client,
     node: u16,
     span: Span,
     settings: &Settings,
-    mut take: impl FnMut(Entry) -> Result<(), Error>,
+    mut visit: impl FnMut(Entry) -> Result<(), Error>,
 ) -> Result<Option<Scanned>, Error> {
     let folder = folder(client, node, settings);
     if !folder.exists() {
@@ -116,7 +117,7 @@ pub(super) fn scan(
             )));
         }
         if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
-            take(Entry { node, index, leaf })?;
+            visit(Entry { node, index, leaf })?;
         }
     }
     Ok(Some(scanned))

@@ -1,4 +1,4 @@
-//! `audit search`: finds decisions in the nodes' logs, and shows those of one request as one.
+//! `audit search`: finds decisions in the nodes' logs, and combines the entries of each request into one result.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
@@ -17,8 +17,8 @@ use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
-use super::audit::with_replaced;
-use super::audit_requests::{Request, by_request, is_lookup, what};
+use super::audit::current_and_replaced_nodes;
+use super::audit_requests::{Request, group_by_request, is_lookup, what};
 use super::audit_saved;
 use symbolon_audit::follow::Entry;
 
@@ -66,6 +66,7 @@ pub(crate) struct TimeRange {
 }
 
 impl TimeRange {
+    /// Returns the time span between `--since` and `--until`.
     pub(super) fn span(&self) -> Span {
         Span {
             since_ms: self.since.unwrap_or(0),
@@ -73,11 +74,12 @@ impl TimeRange {
         }
     }
 
-    /// Whether any of these options was given.
+    /// Returns whether any of these options was given.
     pub(super) fn is_given(&self) -> bool {
         self.since.is_some() || self.until.is_some() || !self.archives.is_empty()
     }
 
+    /// Opens the directories that `--archive` names.
     pub(super) fn archives(&self) -> Result<Archives, Error> {
         Archives::open(&self.archives)
     }
@@ -90,21 +92,22 @@ enum Decision {
 }
 
 impl Search {
+    /// Returns the maximum number of requests to show.
     fn limit(&self) -> usize {
-        let usual = if self.by_purpose { 100_000 } else { 100 };
-        self.limit.map_or(usual, |limit| limit as usize)
+        let default = if self.by_purpose { 100_000 } else { 100 };
+        self.limit.map_or(default, |limit| limit as usize)
     }
 
-    fn wants(&self, leaf: &AuditLeaf) -> bool {
+    fn matches_entry(&self, leaf: &AuditLeaf) -> bool {
         let path = self.path.as_deref().map(|path| path.trim_end_matches('/'));
         let in_path = path.is_none_or(|path| {
             let below = leaf.resource.strip_prefix(path);
             below.is_some_and(|below| path.is_empty() || below.is_empty() || below.starts_with('/'))
         });
-        let is = |agent: &str, name: &str| name == agent || name.rsplit('/').next() == Some(agent);
+        let has_name = |agent: &str, name: &str| name == agent || name.rsplit('/').next() == Some(agent);
         let of_agent = self.agent.as_deref().is_none_or(|agent| {
-            let changed = leaf.resource.starts_with("spiffe://") && is(agent, &leaf.resource);
-            is(agent, &leaf.principal_name) || hex::encode(&leaf.principal) == agent || changed
+            let changed = leaf.resource.starts_with("spiffe://") && has_name(agent, &leaf.resource);
+            has_name(agent, &leaf.principal_name) || hex::encode(&leaf.principal) == agent || changed
         });
         let decided = self
             .decision
@@ -134,23 +137,25 @@ const OTHER_ACTIONS: [&str; 16] = [
     "loseNode",
 ];
 
-const NOTHING: &str = "no request fits; symbolon agent list and symbolon list FOLDER show how names are written";
+const NO_MATCH_MESSAGE: &str = "no request matches; symbolon agent list and symbolon list FOLDER show how names are written";
 
-/// The newest entries of one log that a search wants. It keeps one more than is shown, to know whether there are more.
+/// The newest entries of one log that match a search. One more entry is kept than is shown, to detect whether there are
+/// more.
 #[derive(Default)]
-struct Newest {
+struct NewestMatches {
     decisions: VecDeque<Entry>,
-    /// Kept apart, because most belong to a change that has an entry of its own.
+    /// Path lookups, which are kept separately because most belong to a change that has its own entry.
     lookups: VecDeque<Entry>,
 }
 
-impl Newest {
+impl NewestMatches {
+    /// Adds an entry if it matches the search, and drops the oldest entry beyond the limit.
     fn keep(&mut self, search: &Search, entry: Entry) -> Result<(), Error> {
         let queue = match is_lookup(&entry.leaf) {
             true => &mut self.lookups,
             false => &mut self.decisions,
         };
-        if search.wants(&entry.leaf) {
+        if search.matches_entry(&entry.leaf) {
             queue.push_back(entry);
         }
         if queue.len() > search.limit() + 1 {
@@ -160,7 +165,7 @@ impl Newest {
     }
 }
 
-/// `audit search`.
+/// Runs `audit search`.
 pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, Error> {
     let known = |action: &String| {
         let mut actions = Action::ALL.iter().map(|action| action.name()).chain(OTHER_ACTIONS);
@@ -175,11 +180,11 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     let search = Arc::new(search.clone());
     let client = connect_for_long(settings).await?;
     let mut scanning = JoinSet::new();
-    let (nodes, replaced) = with_replaced(&client, search.node).await?;
+    let (nodes, replaced) = current_and_replaced_nodes(&client, search.node).await?;
     for node in nodes {
         let (client, search, archives) = (client.clone(), Arc::clone(&search), Arc::clone(&archives));
         scanning.spawn(async move {
-            let mut newest = Newest::default();
+            let mut newest = NewestMatches::default();
             let keep = |entry| newest.keep(&search, entry);
             let scanned = scan(&client, node, search.when.span(), &archives, keep).await;
             (node, scanned.map(|scanned| (scanned, newest)))
@@ -187,19 +192,19 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     }
     let mut scanned = while_waiting("searching the logs", scanning.join_all()).await;
     for node in replaced {
-        let mut newest = Newest::default();
+        let mut newest = NewestMatches::default();
         let keep = |entry| newest.keep(&search, entry);
         let saved = audit_saved::scan(&client, node, search.when.span(), settings, keep).transpose();
         scanned.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
     }
     scanned.sort_by_key(|(node, _)| *node);
-    let (mut found, mut failed, mut answered) = (Vec::new(), None, 0);
-    for (node, done) in scanned {
-        match done {
+    let (mut matches, mut failed, mut answered) = (Vec::new(), None, 0);
+    for (node, result) in scanned {
+        match result {
             Ok((scanned, entries)) => {
                 answered += 1;
                 missing(node, scanned);
-                found.extend(entries.decisions.into_iter().chain(entries.lookups));
+                matches.extend(entries.decisions.into_iter().chain(entries.lookups));
             }
             Err(error) => {
                 say(&format!(
@@ -217,7 +222,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         say("warning: what only one node has recorded may be missing here, such as a refused write");
     }
     let roster = client.roster();
-    let mut requests = by_request(found, roster.nodes.len(), roster.threshold.into());
+    let mut requests = group_by_request(matches, roster.nodes.len(), roster.threshold.into());
     let more = requests.len().saturating_sub(search.limit());
     requests.drain(..more);
     if more > 0 {
@@ -225,7 +230,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         let or = if search.by_purpose {
             ""
         } else {
-            "; --by-purpose counts those that are alike"
+            "; --by-purpose counts similar requests together"
         };
         say(&format!(
             "the newest {shown}; --limit shows more, --until earlier ones{or}"
@@ -234,21 +239,21 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     if search.by_purpose {
         settings
             .output
-            .list(&by_purpose(&requests, &settings.output)?, NOTHING)?;
+            .list(&by_purpose(&requests, &settings.output)?, NO_MATCH_MESSAGE)?;
         return Ok(DONE);
     }
     if settings.output.for_people() {
         let now_ms = now_ms()?;
         let rows: Vec<(Record, String)> = requests.iter().filter_map(|request| brief(request, now_ms)).collect();
-        settings.output.folded(&rows, NOTHING)?;
+        settings.output.folded(&rows, NO_MATCH_MESSAGE)?;
     } else {
         let records: Vec<Record> = requests.iter().filter_map(record).collect();
-        settings.output.list(&records, NOTHING)?;
+        settings.output.list(&records, NO_MATCH_MESSAGE)?;
     }
     Ok(DONE)
 }
 
-/// Says that a node's older entries are archived elsewhere.
+/// Prints a note if a node's older entries are archived elsewhere.
 pub(super) fn missing(node: u16, scanned: Scanned) {
     if scanned.archived > 0 {
         let entries = counted(
@@ -262,13 +267,13 @@ pub(super) fn missing(node: u16, scanned: Scanned) {
     }
 }
 
-/// `1:48213 3:47990`.
-fn places(request: &Request) -> Vec<String> {
-    let places = request.iter().map(|entry| format!("{}:{}", entry.node, entry.index));
-    places.collect()
+/// Returns the positions of a request's entries as node:index, such as `1:48213` and `3:47990`.
+fn entry_positions(request: &Request) -> Vec<String> {
+    let entry_positions = request.iter().map(|entry| format!("{}:{}", entry.node, entry.index));
+    entry_positions.collect()
 }
 
-/// The nodes' decisions; a single one if all agree.
+/// Describes the nodes' decisions, as a single decision if all nodes agree.
 fn decisions(request: &Request) -> String {
     let mut by_decision: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in request {
@@ -284,19 +289,19 @@ fn decisions(request: &Request) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
-/// One record for all requests that are alike, the most recent last.
+/// Returns one record for each group of similar requests, the most recent last.
 fn by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Error> {
     let now_ms = now_ms()?;
-    let mut alike: HashMap<_, (usize, &AuditLeaf, &AuditLeaf)> = HashMap::new();
+    let mut groups: HashMap<_, (usize, &AuditLeaf, &AuditLeaf)> = HashMap::new();
     for request in requests {
         let Some(first) = request.first() else { continue };
-        let (count, _, last) = alike
+        let (count, _, last) = groups
             .entry((what(first), decisions(request)))
             .or_insert((0, &first.leaf, &first.leaf));
         (*count, *last) = (*count + 1, &first.leaf);
     }
-    let mut alike: Vec<_> = alike.into_iter().collect();
-    alike.sort_by_key(|(_, (_, _, last))| last.local_time_ms);
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_, (_, _, last))| last.local_time_ms);
     let moment = |ms: u64| match output.for_people() {
         true => brief_time(ms, now_ms).into(),
         false => time(ms),
@@ -313,9 +318,10 @@ fn by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Erro
             .with("first", moment(first.local_time_ms))
             .with("last", moment(last.local_time_ms))
     };
-    Ok(alike.into_iter().map(record).collect())
+    Ok(groups.into_iter().map(record).collect())
 }
 
+/// Returns the table row for a request, and the line of details below it.
 fn brief(request: &Request, now_ms: u64) -> Option<(Record, String)> {
     let leaf = &request.first()?.leaf;
     let who = &leaf.principal_name;
@@ -329,12 +335,13 @@ fn brief(request: &Request, now_ms: u64) -> Option<(Record, String)> {
     let below = [
         purpose,
         Some(leaf.policies.join("; ")),
-        Some(format!("entries {}", places(request).join(" "))),
+        Some(format!("entries {}", entry_positions(request).join(" "))),
     ];
     let below = below.into_iter().flatten().filter(|text| !text.is_empty());
     Some((record, below.collect::<Vec<_>>().join("; ")))
 }
 
+/// Returns a record with all fields of a request.
 fn record(request: &Request) -> Option<Record> {
     let leaf = &request.first()?.leaf;
     Some(
@@ -350,7 +357,7 @@ fn record(request: &Request) -> Option<Record> {
             .with("allowed", request.iter().all(|entry| entry.leaf.allowed))
             .with("decision", decisions(request))
             .with("policies", leaf.policies.clone())
-            .with("entries", places(request))
+            .with("entries", entry_positions(request))
             .with("request_hash", hex::encode(&leaf.request_hash)),
     )
 }
@@ -389,40 +396,40 @@ mod tests {
             vec![entry]
         };
         let requests = [other(1, "run --proxy"), other(2, "invoices"), other(3, "run --proxy")];
-        let found = by_purpose(&requests, &Output::default()).unwrap();
-        let found: Vec<String> = found
+        let records = by_purpose(&requests, &Output::default()).unwrap();
+        let records: Vec<String> = records
             .iter()
             .map(|record| symbolon_cli_common::output::json_line(record).unwrap())
             .collect();
-        assert_eq!(found.len(), 2);
+        assert_eq!(records.len(), 2);
         assert!(
-            found[0].contains(r#""purpose":"invoices","decision":"allowed","requests":1"#),
+            records[0].contains(r#""purpose":"invoices","decision":"allowed","requests":1"#),
             "{}",
-            found[0]
+            records[0]
         );
         assert!(
-            found[1].contains(r#""purpose":"run --proxy","decision":"allowed","requests":2"#),
+            records[1].contains(r#""purpose":"run --proxy","decision":"allowed","requests":2"#),
             "{}",
-            found[1]
+            records[1]
         );
     }
 
     #[test]
     fn a_folder_has_what_is_in_it_and_an_agent_its_own_changes() {
-        let wants = |line: &[&str], resource: &str| {
+        let matches_entry = |line: &[&str], resource: &str| {
             let line = Line::try_parse_from([&["search"], line].concat()).unwrap();
-            line.search.wants(&entry(1, 1, resource, 0).leaf)
+            line.search.matches_entry(&entry(1, 1, resource, 0).leaf)
         };
         for folder in ["prod", "prod/", "prod/stripe/key"] {
-            assert!(wants(&[folder], "prod/stripe/key"), "{folder}");
+            assert!(matches_entry(&[folder], "prod/stripe/key"), "{folder}");
         }
-        assert!(!wants(&["prod"], "production/key") && !wants(&["prod/stripe/key"], "prod/stripe"));
+        assert!(!matches_entry(&["prod"], "production/key") && !matches_entry(&["prod/stripe/key"], "prod/stripe"));
         for agent in ["billing-bot", "spiffe://acme/agent/billing-bot"] {
-            assert!(wants(&["--agent", agent], "prod/key"));
+            assert!(matches_entry(&["--agent", agent], "prod/key"));
         }
-        assert!(wants(&["--agent", "other"], "spiffe://acme/other") && !wants(&["--agent", "bot"], "prod/bot"));
-        assert!(wants(&["--decision", "allowed"], "x") && !wants(&["--decision", "refused"], "x"));
-        assert!(wants(&["--action", "read,write"], "x") && !wants(&["--action", "write"], "x"));
+        assert!(matches_entry(&["--agent", "other"], "spiffe://acme/other") && !matches_entry(&["--agent", "bot"], "prod/bot"));
+        assert!(matches_entry(&["--decision", "allowed"], "x") && !matches_entry(&["--decision", "refused"], "x"));
+        assert!(matches_entry(&["--action", "read,write"], "x") && !matches_entry(&["--action", "write"], "x"));
     }
 
     #[test]
@@ -434,7 +441,7 @@ mod tests {
             entry
         };
         let shown = |entries: Vec<Entry>| -> Vec<String> {
-            let requests = by_request(entries, 3, 2);
+            let requests = group_by_request(entries, 3, 2);
             let nodes = |request: &Request| {
                 request
                     .iter()

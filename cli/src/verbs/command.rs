@@ -1,5 +1,5 @@
-//! Commands that need several signatures: saved to a file, passed round, signed, submitted. And commands whose outcome
-//! is unknown: the same bytes may be sent again.
+//! `command show|sign|submit`: commands that need several signatures are saved to a file, passed around, signed and
+//! submitted. A command whose outcome is unknown is saved too, so that the same bytes can be sent again.
 
 use std::path::{Path, PathBuf};
 
@@ -56,21 +56,22 @@ pub(crate) enum Command {
 /// A change that operators sign.
 pub(crate) struct SignedChange {
     pub(crate) payload: Payload,
-    /// Operators who must sign it.
+    /// The number of operators who must sign the change.
     pub(crate) signatures_needed: u32,
-    /// The result in words, for people.
+    /// The message that reports success to the user.
     pub(crate) done: String,
-    /// The result as fields.
+    /// The result as a structured record.
     pub(crate) record: Record,
-    /// The next step after it.
+    /// The next step to suggest after the change.
     pub(crate) next: String,
 }
 
+/// Runs a subcommand of `command`.
 pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Command::Show { file } => {
             let command = parse(&read(file)?)?;
-            say_differences(&command, settings).await;
+            print_operator_changes(&command, settings).await;
             show(&command, settings)?;
         }
         Command::Sign { file, body_hash } => {
@@ -82,57 +83,57 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             let mut operators = Some(Operators::of_roster(&roster));
             // Most operators can sign without a connection. Those who joined later are not in the roster.
             if !is_operator(&identity, operators.as_ref()) && parsed.cluster == roster.cluster {
-                operators = later_operators(settings).await?;
+                operators = current_operators_if_available(settings).await?;
             }
-            may_sign(&parsed, &identity, &roster, operators.as_ref())?;
-            still_valid(&parsed, settings).await?;
-            still_gone(&parsed.payload, settings).await?;
-            say_differences(&parsed, settings).await;
+            check_may_sign(&parsed, &identity, &roster, operators.as_ref())?;
+            check_not_expired(&parsed, settings).await?;
+            check_nodes_still_down(&parsed.payload, settings).await?;
+            print_operator_changes(&parsed, settings).await;
             agreed(&parsed, file, body_hash.as_deref(), settings)?;
             sign_command(&mut message, &identity)?;
             let encoded = Bytes::from(message.encode_to_vec());
             replace_file(file, &encoded, Readers::All)?;
             settings
                 .output
-                .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
+                .one(&command_record(&parse(&encoded)?, settings.output.for_people()))?;
         }
         Command::Submit { file } => {
             let bytes = read(file)?;
             let (message, parsed) = (decode(&bytes)?, parse(&bytes)?);
-            let (kind, what) = meaning(&parsed);
-            still_gone(&parsed.payload, settings).await?;
+            let (kind, what) = describe_command(&parsed);
+            check_nodes_still_down(&parsed.payload, settings).await?;
             let client = connect(settings).await?;
-            let done = while_waiting("submitting", send(&client, message)).await;
-            let done = done.map_err(|error| match error.code {
+            let submission = while_waiting("submitting", send(&client, message)).await;
+            let submission = submission.map_err(|error| match error.code {
                 Code::Expired => error.next(
                     "make it again with --save FILE --force, and submit it in time (--sign-within TIME); \
                      if it has just been made, compare clocks: symbolon doctor",
                 ),
-                Code::Malformed if registration_end(&parsed).is_some_and(|end_ms| end_ms <= client.now_ms()) => error
-                    .because("the registration in this command has ended before it was submitted")
-                    .next(LATER_END),
+                Code::Malformed if registration_expiry(&parsed).is_some_and(|end_ms| end_ms <= client.now_ms()) => error
+                    .because("the registration in this command expired before it was submitted")
+                    .next(LATER_EXPIRY_HINT),
                 _ => error,
             })?;
-            let when = if done.repeated {
+            let when = if submission.repeated {
                 "was done before, and counts once"
             } else {
                 "is done"
             };
             say(&format!("{kind} {when}: {}", printable(&what)));
             let record = Record::new().with("kind", kind).with("what", what);
-            settings.output.one(&submitted(record, &done))?;
+            settings.output.one(&with_submission(record, &submission))?;
             if matches!(parsed.payload, Payload::SetOperators(_)) {
-                super::unseal_keys::tell(&client).await?;
+                super::unseal_keys::print_warnings(&client).await?;
             }
         }
     }
     Ok(DONE)
 }
 
-const LATER_END: &str = "make the command again with a later --expires, and --save FILE --force";
+const LATER_EXPIRY_HINT: &str = "make the command again with a later --expires, and --save FILE --force";
 
-/// Returns when the registration or invitation in a command ends.
-fn registration_end(command: &ParsedCommand) -> Option<u64> {
+/// Returns when the registration or invitation in a command expires.
+fn registration_expiry(command: &ParsedCommand) -> Option<u64> {
     match &command.payload {
         Payload::Register(register) => Some(register.expires_ms),
         Payload::Invite(invite) => Some(invite.until_ms),
@@ -141,15 +142,15 @@ fn registration_end(command: &ParsedCommand) -> Option<u64> {
     }
 }
 
-/// Refuses to sign a command that nodes would reject because its time is over.
-async fn still_valid(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
-    let end_ms = registration_end(command).unwrap_or(u64::MAX).min(command.expires_ms);
-    // These bring back a cluster whose time stands still.
+/// Refuses to sign a command that nodes would reject as expired.
+async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
+    let end_ms = registration_expiry(command).unwrap_or(u64::MAX).min(command.expires_ms);
+    // These commands recover a cluster whose log time has stopped.
     let is_rescue = matches!(command.payload, Payload::GoOn(_) | Payload::LoseNode(_));
     if is_rescue || symbolon_cli_common::times::now_ms()? < end_ms {
         return Ok(());
     }
-    // The cluster's clock decides, if it can be asked.
+    // The cluster's clock decides, if the cluster is reachable.
     if let Ok(client) = connect(settings).await
         && client.ask_the_time().await < end_ms
     {
@@ -160,15 +161,15 @@ async fn still_valid(command: &ParsedCommand, settings: &Settings) -> Result<(),
             "this command",
             "make it again with --save FILE --force, and a longer --sign-within",
         ),
-        false => ("the registration in this command", LATER_END),
+        false => ("the registration in this command", LATER_EXPIRY_HINT),
     };
     let message = format!("{what} expired at {}", symbolon_cli_common::times::show_ms(end_ms));
     Err(Error::new(Code::Expired, message).next(next))
 }
 
-/// Refuses to give up nodes that have come back since the command was made. While the cluster cannot be reached from here, the nodes
-/// look themselves.
-async fn still_gone(payload: &Payload, settings: &Settings) -> Result<(), Error> {
+/// Refuses to give up nodes that have come back since the command was created. If the cluster is unreachable from here,
+/// the check is left to the nodes.
+async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Result<(), Error> {
     let nodes: Vec<u16> = match payload {
         Payload::LoseNode(lose) => u16::try_from(lose.node).into_iter().collect(),
         Payload::GoOn(go_on) => go_on
@@ -179,25 +180,25 @@ async fn still_gone(payload: &Payload, settings: &Settings) -> Result<(), Error>
         _ => return Ok(()),
     };
     match connect(settings).await {
-        Ok(client) => super::operators::gone(&nodes, &while_waiting("asking every node", client.status()).await),
+        Ok(client) => super::operators::check_unreachable(&nodes, &while_waiting("asking every node", client.status()).await),
         Err(_) => Ok(()),
     }
 }
 
-async fn operators_of_now(settings: &Settings) -> Result<Operators, Error> {
-    let asked = async { connect(settings).await?.operators().await };
-    while_waiting("asking for the operators", asked).await
+async fn current_operators(settings: &Settings) -> Result<Operators, Error> {
+    let request = async { connect(settings).await?.operators().await };
+    while_waiting("asking for the operators", request).await
 }
 
-/// Says what a change of operators changes. Only the cluster knows the operators of now.
-async fn say_differences(command: &ParsedCommand, settings: &Settings) {
+/// Prints how a command changes the operators. Only the cluster knows the current operators.
+async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
     let Payload::SetOperators(set) = &command.payload else {
         return;
     };
-    match operators_of_now(settings).await {
+    match current_operators(settings).await {
         Ok(now) => match now.after(set, command.body_hash()) {
             Ok(next) => say(&differences(&now, &next).join("\n")),
-            Err(why) => say(&format!("warning: nodes will refuse it: {why}")),
+            Err(reason) => say(&format!("warning: nodes will refuse it: {reason}")),
         },
         Err(error) => say(&format!(
             "warning: compare the fingerprints yourself; the cluster does not say what this changes: {}",
@@ -206,18 +207,18 @@ async fn say_differences(command: &ParsedCommand, settings: &Settings) {
     }
 }
 
-/// Shows a command, and for people the whole text of policies below it.
+/// Shows a command. In human-readable output, the full text of its policies follows.
 fn show(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
     let people = settings.output.for_people();
-    settings.output.one(&shown(command, people))?;
+    settings.output.one(&command_record(command, people))?;
     match &command.payload {
-        Payload::Policies(policies) if people => write_all(&texts(&policies.sources)),
+        Payload::Policies(policies) if people => write_all(&policy_texts(&policies.sources)),
         _ => Ok(()),
     }
 }
 
-/// Each policy file, line by line.
-fn texts(sources: &[v1::PolicySource]) -> String {
+/// Formats the full text of each policy file under a heading.
+fn policy_texts(sources: &[v1::PolicySource]) -> String {
     let lines = sources.iter().flat_map(|source| {
         let heading = format!("\n--- {} ---\n", printable(&source.name));
         let lines = lines(&source.text).map(|line| format!("{}\n", printable(&line.replace('\t', "    "))));
@@ -243,8 +244,8 @@ fn agreed(command: &ParsedCommand, path: &Path, body_hash: Option<&str>, setting
     agree::agreed(&signing, body_hash, settings, || show(command, settings))
 }
 
-/// How several operators sign one change.
-pub(super) const COLLECT: &str =
+/// The hint that explains how several operators sign one change.
+pub(super) const COLLECT_SIGNATURES_HINT: &str =
     "give --save FILE, let the others run symbolon command sign FILE, then symbolon command submit FILE";
 
 /// Signs a change; submits it if one signature is enough, and saves it for the others if it is not.
@@ -254,37 +255,37 @@ pub(crate) async fn submit_or_save(
     saving: &Saving,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let done = match deliver(client, change.payload, change.signatures_needed, saving).await? {
-        Delivered::Submitted(done) => done,
+    let submission = match deliver(client, change.payload, change.signatures_needed, saving).await? {
+        Delivered::Submitted(submission) => submission,
         Delivered::Saved(encoded) => {
             settings
                 .output
-                .one(&shown(&parse(&encoded)?, settings.output.for_people()))?;
+                .one(&command_record(&parse(&encoded)?, settings.output.for_people()))?;
             return Ok(DONE);
         }
     };
     say(&format!("{}\n  next     {}", change.done, change.next));
-    settings.output.one(&submitted(change.record, &done))?;
+    settings.output.one(&with_submission(change.record, &submission))?;
     Ok(DONE)
 }
 
-/// Submits a command to the log. One that lets waiting nodes go on is sent to these first.
+/// Submits a command to the log. A command that lets waiting nodes continue is sent to these nodes first.
 pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submitted, Error> {
-    let wakes = match parse(&message.encode_to_vec().into())?.payload {
+    let needs_wake = match parse(&message.encode_to_vec().into())?.payload {
         Payload::GoOn(_) => true,
-        Payload::LoseNode(_) => super::operators::some_wait(client).await,
+        Payload::LoseNode(_) => super::operators::any_node_waiting(client).await,
         _ => false,
     };
-    if wakes {
+    if needs_wake {
         super::operators::wake(client, &message).await?;
     }
     client.submit_signed(message, Level::Committed).await
 }
 
-/// The operators of now; `None` while too few nodes serve to name them. Operators must be able to sign then, too: their
-/// command may be the one that lets the cluster serve again.
-async fn later_operators(settings: &Settings) -> Result<Option<Operators>, Error> {
-    match operators_of_now(settings).await {
+/// Returns the current operators, or `None` while too few nodes are serving to name them. Operators must be able to
+/// sign even then, because their command may be the one that lets the cluster serve again.
+async fn current_operators_if_available(settings: &Settings) -> Result<Option<Operators>, Error> {
+    match current_operators(settings).await {
         Ok(operators) => Ok(Some(operators)),
         Err(error)
             if matches!(
@@ -301,25 +302,26 @@ async fn later_operators(settings: &Settings) -> Result<Option<Operators>, Error
     }
 }
 
-/// Refuses a signature that nodes would refuse, so that the signer learns of it now, and not from the others.
-fn may_sign(
+/// Refuses to add a signature that nodes would reject, so that the signer finds out now instead of from the other
+/// operators.
+fn check_may_sign(
     command: &ParsedCommand,
     identity: &Identity,
     roster: &Roster,
     operators: Option<&Operators>,
 ) -> Result<(), Error> {
     if command.cluster != roster.cluster {
-        let told = format!(
+        let message = format!(
             "the command is for cluster {}, this is {}",
             command.cluster, roster.cluster
         );
-        return Err(Error::new(Code::WrongCluster, told).next("symbolon --context NAME command sign FILE"));
+        return Err(Error::new(Code::WrongCluster, message).next("symbolon --context NAME command sign FILE"));
     }
     let operator = is_operator(identity, operators);
-    let refused = |what: String| {
+    let rejection = |message: String| {
         let operators = operators.into_iter().flat_map(|operators| &operators.list);
-        let names: Vec<&str> = operators.map(|one| one.name.as_str()).collect();
-        Error::new(Code::BadSignature, what).because(format!("the operators are {}", names.join(", ")))
+        let names: Vec<&str> = operators.map(|signer| signer.name.as_str()).collect();
+        Error::new(Code::BadSignature, message).because(format!("the operators are {}", names.join(", ")))
     };
     match command.payload {
         Payload::Policies(_)
@@ -352,11 +354,11 @@ fn may_sign(
         | Payload::Invite(_)
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_) => {
-            let told = refused(format!(
+            let error = rejection(format!(
                 "{} is no operator of this cluster: its signature would not count",
                 identity.name()
             ));
-            Err(told.next("choose an operator's identity with --identity FILE"))
+            Err(error.next("choose an operator's identity with --identity FILE"))
         }
         Payload::Put(_)
         | Payload::Approve(_)
@@ -367,20 +369,20 @@ fn may_sign(
         | Payload::Join(_)
         | Payload::Session(_) => Err(Error::new(
             Code::BadSignature,
-            "this command is signed by its author alone, and has been",
+            "this command needs only its author's signature, and already has it",
         )
         .next("symbolon command submit FILE")),
     }
 }
 
-/// Whether the identity is an operator's, or may be one's because the operators are unknown.
+/// Returns whether the identity belongs to an operator. Also returns true if the operators are unknown.
 fn is_operator(identity: &Identity, operators: Option<&Operators>) -> bool {
-    let is = |one: &Operator| one.id == identity.principal() && one.key.spki() == identity.spki();
-    operators.is_none_or(|operators| operators.list.iter().any(is))
+    let is_same = |operator: &Operator| operator.id == identity.principal() && operator.key.spki() == identity.spki();
+    operators.is_none_or(|operators| operators.list.iter().any(is_same))
 }
 
-/// Keeps a command whose outcome is unknown, and says how to send the same bytes again.
-pub(crate) fn keep_unknown(error: Error, settings: &Settings) -> Error {
+/// Saves a command whose outcome is unknown, and adds to the error how to send the same bytes again.
+pub(crate) fn save_if_outcome_unknown(error: Error, settings: &Settings) -> Error {
     let Some(bytes) = error.unknown_outcome_command.clone() else {
         return error;
     };
@@ -397,45 +399,49 @@ pub(crate) fn keep_unknown(error: Error, settings: &Settings) -> Error {
             "symbolon command submit {}   (sends the same bytes, which count once)",
             path.display()
         )),
-        Err(why) => error.because(format!("the command could not be kept: {}", why.message)),
+        Err(cause) => error.because(format!("the command could not be kept: {}", cause.message)),
     }
 }
 
+/// Reads a command file. Fails if it is empty or too large.
 fn read(path: &Path) -> Result<Bytes, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(Error::new(
             Code::TooLarge,
-            format!("{} is no command: it has {} bytes", path.display(), bytes.len()),
+            format!("{} is not a command file: it has {} bytes", path.display(), bytes.len()),
         ));
     }
     Ok(bytes.into())
 }
 
-fn no_command(why: &str) -> Error {
-    usage(format!("the file is no command: {why}")).next("name a file that --save wrote")
+fn invalid_command_file(reason: &str) -> Error {
+    usage(format!("the file is not a command: {reason}")).next("name a file that --save wrote")
 }
 
+/// Validates a command, and decodes it into its protobuf message.
 fn decode(bytes: &Bytes) -> Result<v1::Command, Error> {
     parse(bytes)?;
-    v1::Command::decode(bytes.clone()).map_err(|_| no_command("it does not decode"))
+    v1::Command::decode(bytes.clone()).map_err(|_| invalid_command_file("it does not decode"))
 }
 
+/// Parses and validates an encoded command.
 fn parse(bytes: &Bytes) -> Result<ParsedCommand, Error> {
-    ParsedCommand::parse(bytes.clone()).map_err(|error| no_command(&error.to_string()))
+    ParsedCommand::parse(bytes.clone()).map_err(|error| invalid_command_file(&error.to_string()))
 }
 
-fn which_versions(named: &v1::SecretVersions) -> String {
-    if named.versions.is_empty() {
-        return format!("{}, all up to version {}", named.path, named.latest);
+fn describe_versions(selection: &v1::SecretVersions) -> String {
+    if selection.versions.is_empty() {
+        return format!("{}, all up to version {}", selection.path, selection.latest);
     }
-    format!("{}, versions {:?}", named.path, named.versions)
+    format!("{}, versions {:?}", selection.path, selection.versions)
 }
 
+/// Describes a change of metadata.
 fn metadata(change: &v1::SetMetadata) -> String {
     let keys = change.set.iter().map(|entry| format!("sets {}", entry.key));
-    let gone = change.remove.iter().map(|key| format!("removes {key}"));
+    let removals = change.remove.iter().map(|key| format!("removes {key}"));
     let rest = change.replace.then(|| "removes all others".to_owned());
     let settings = change.settings.map(|settings| {
         format!(
@@ -443,7 +449,7 @@ fn metadata(change: &v1::SetMetadata) -> String {
             settings.max_versions, settings.cas_required
         )
     });
-    let parts: Vec<String> = keys.chain(gone).chain(rest).chain(settings).collect();
+    let parts: Vec<String> = keys.chain(removals).chain(rest).chain(settings).collect();
     format!(
         "of {}, follows version {}: {}",
         change.path,
@@ -452,13 +458,13 @@ fn metadata(change: &v1::SetMetadata) -> String {
     )
 }
 
-/// What a command does: its kind and its target.
-fn meaning(command: &ParsedCommand) -> (&'static str, String) {
+/// Returns the kind of a command and a description of its target.
+fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
     match &command.payload {
         Payload::Put(put) => ("put", format!("version {} of {}", put.version, put.path)),
-        Payload::Delete(named) => ("delete", which_versions(named)),
-        Payload::Undelete(named) => ("undelete", which_versions(named)),
-        Payload::Destroy(named) => ("destroy", which_versions(named)),
+        Payload::Delete(named) => ("delete", describe_versions(named)),
+        Payload::Undelete(named) => ("undelete", describe_versions(named)),
+        Payload::Destroy(named) => ("destroy", describe_versions(named)),
         Payload::Metadata(change) => ("metadata set", metadata(change)),
         Payload::Policies(policies) => {
             let names: Vec<&str> = policies.sources.iter().map(|source| source.name.as_str()).collect();
@@ -467,31 +473,31 @@ fn meaning(command: &ParsedCommand) -> (&'static str, String) {
                 format!("follows version {}: {}", policies.previous, names.join(", ")),
             )
         }
-        Payload::Register(one) => (
+        Payload::Register(register) => (
             "agent register",
-            format!("{}, owner {:?}, groups {:?}", one.name, one.owner, one.groups),
+            format!("{}, owner {:?}, groups {:?}", register.name, register.owner, register.groups),
         ),
         Payload::Invite(invite) => {
-            let one = invite.register.clone().unwrap_or_default();
+            let register = invite.register.clone().unwrap_or_default();
             (
                 "agent invite",
-                format!("{}, owner {:?}, groups {:?}", one.name, one.owner, one.groups),
+                format!("{}, owner {:?}, groups {:?}", register.name, register.owner, register.groups),
             )
         }
         Payload::Join(join) => ("join", format!("with the key {}", fingerprints([&join.key]).join(""))),
-        Payload::Remove(one) => ("agent remove", hex::encode(&one.id)),
-        Payload::Rekey(one) => (
+        Payload::Remove(remove) => ("agent remove", hex::encode(&remove.id)),
+        Payload::Rekey(rekey) => (
             "agent rekey",
-            format!("{}, keys {}", hex::encode(&one.id), fingerprints(&one.keys).join(", ")),
+            format!("{}, keys {}", hex::encode(&rekey.id), fingerprints(&rekey.keys).join(", ")),
         ),
-        Payload::Limit(one) => {
-            let limit = super::agent_change::suspension(&one.suspension.clone().unwrap_or_default());
-            ("agent suspend", format!("{} from {limit}", hex::encode(&one.id)))
+        Payload::Limit(request) => {
+            let limit = super::agent_change::suspension(&request.suspension.clone().unwrap_or_default());
+            ("agent suspend", format!("{} from {limit}", hex::encode(&request.id)))
         }
-        Payload::Approve(said) => {
-            let kind = if said.until_ms == 0 {
+        Payload::Approve(decision) => {
+            let kind = if decision.until_ms == 0 {
                 "approve --withdraw"
-            } else if said.refused {
+            } else if decision.refused {
                 "approve --refuse"
             } else {
                 "approve"
@@ -500,16 +506,16 @@ fn meaning(command: &ParsedCommand) -> (&'static str, String) {
                 kind,
                 format!(
                     "{}: {} until {}",
-                    said.holder_name,
-                    v1::Approved::in_words(&said.what),
-                    show_ms(said.until_ms)
+                    decision.holder_name,
+                    v1::Approved::in_words(&decision.what),
+                    show_ms(decision.until_ms)
                 ),
             )
         }
-        Payload::Suspend(one) => ("agent suspend", hex::encode(&one.id)),
-        Payload::Change(one) => (
+        Payload::Suspend(suspend) => ("agent suspend", hex::encode(&suspend.id)),
+        Payload::Change(change) => (
             "agent change",
-            format!("{}: {}", hex::encode(&one.id), changes(one).join(", ")),
+            format!("{}: {}", hex::encode(&change.id), describe_changes(change).join(", ")),
         ),
         Payload::GoOn(go_on) => {
             let boots = go_on
@@ -528,7 +534,7 @@ fn meaning(command: &ParsedCommand) -> (&'static str, String) {
             };
             ("issuer add", format!("{} as '{}'; {keys}", set.url, set.name))
         }
-        Payload::RemoveIssuer(one) => ("issuer remove", hex::encode(&one.id)),
+        Payload::RemoveIssuer(remove) => ("issuer remove", hex::encode(&remove.id)),
         Payload::LoseNode(lose) => (
             "lost",
             format!("node {} is lost for good and never takes part again", lose.node),
@@ -544,22 +550,22 @@ fn meaning(command: &ParsedCommand) -> (&'static str, String) {
     }
 }
 
-/// What a change of an agent changes.
-fn changes(one: &v1::ChangePrincipal) -> Vec<String> {
+/// Describes each field that a change of an agent sets.
+fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
     let text = |what, text: &String| (!text.is_empty()).then(|| format!("{what} {text:?}"));
-    let keys = (!one.keys.is_empty()).then(|| format!("keys {}", fingerprints(&one.keys).join(", ")));
-    let told = [
-        text("owner", &one.owner),
-        text("purpose", &one.purpose),
-        (one.expires_ms != 0).then(|| format!("expires {}", show_ms(one.expires_ms))),
-        one.groups.as_ref().map(|groups| format!("groups {:?}", groups.names)),
+    let keys = (!change.keys.is_empty()).then(|| format!("keys {}", fingerprints(&change.keys).join(", ")));
+    let parts = [
+        text("owner", &change.owner),
+        text("purpose", &change.purpose),
+        (change.expires_ms != 0).then(|| format!("expires {}", show_ms(change.expires_ms))),
+        change.groups.as_ref().map(|groups| format!("groups {:?}", groups.names)),
         keys,
-        one.resume.then(|| "resumed".to_owned()),
+        change.resume.then(|| "resumed".to_owned()),
     ];
-    told.into_iter().flatten().collect()
+    parts.into_iter().flatten().collect()
 }
 
-/// SHA-256 of each key, as `symbolon identity show` and `agent list` name it.
+/// Returns the SHA-256 hash of each key, as `symbolon identity show` and `agent list` print it.
 pub(super) fn fingerprints<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
     let named = keys.into_iter().map(|spki| match VerifyingKey::parse(spki) {
         Ok(key) => hex::encode(key.fingerprint()),
@@ -568,25 +574,27 @@ pub(super) fn fingerprints<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Vec
     named.collect()
 }
 
-fn registration(record: Record, one: &v1::RegisterPrincipal) -> Record {
+/// Adds the fields of a principal's registration to a record.
+fn with_registration(record: Record, register: &v1::RegisterPrincipal) -> Record {
     record
-        .with("id", hex::encode(&one.id))
-        .with("tenant", hex::encode(&one.tenant))
+        .with("id", hex::encode(&register.id))
+        .with("tenant", hex::encode(&register.tenant))
         .with(
             "agent_kind",
-            PrincipalKind::from_number(one.kind).map_or("unknown", PrincipalKind::name),
+            PrincipalKind::from_number(register.kind).map_or("unknown", PrincipalKind::name),
         )
-        .with("name", one.name.as_str())
-        .with("owner", one.owner.as_str())
-        .with("purpose", one.purpose.as_str())
-        .with("agent_expires", time(one.expires_ms))
-        .with("groups", one.groups.clone())
-        .with("fingerprints", fingerprints(&one.keys))
+        .with("name", register.name.as_str())
+        .with("owner", register.owner.as_str())
+        .with("purpose", register.purpose.as_str())
+        .with("agent_expires", time(register.expires_ms))
+        .with("groups", register.groups.clone())
+        .with("fingerprints", fingerprints(&register.keys))
 }
 
-/// Everything that a command holds: nothing may surprise its signers later. For people, policies follow line by line.
-fn shown(command: &ParsedCommand, people: bool) -> Record {
-    let (kind, what) = meaning(command);
+/// Returns a record of everything in a command, so that nothing surprises its signers later. Human-readable output
+/// omits the policies here, because they are printed below the record.
+fn command_record(command: &ParsedCommand, people: bool) -> Record {
+    let (kind, what) = describe_command(command);
     let record = Record::new().with("kind", kind).with("what", what);
     let record = match &command.payload {
         Payload::Policies(policies) if !people => {
@@ -594,8 +602,8 @@ fn shown(command: &ParsedCommand, people: bool) -> Record {
             let files = files.map(|source| serde_json::json!({ "name": source.name, "text": source.text }));
             record.with("policies", files.collect::<Vec<_>>())
         }
-        Payload::Register(one) => registration(record, one),
-        Payload::Invite(invite) => registration(record, &invite.register.clone().unwrap_or_default())
+        Payload::Register(register) => with_registration(record, register),
+        Payload::Invite(invite) => with_registration(record, &invite.register.clone().unwrap_or_default())
             .with("joins_until", time(invite.until_ms)),
         Payload::SetIssuer(set) => record
             .with("id", hex::encode(&set.id))
@@ -608,7 +616,7 @@ fn shown(command: &ParsedCommand, people: bool) -> Record {
                 "outsiders",
                 set.outside
                     .iter()
-                    .map(|one| format!("{}={}", one.claim, one.text))
+                    .map(|event| format!("{}={}", event.claim, event.text))
                     .collect::<Vec<_>>(),
             )
             .with("for_each_node", set.for_nodes)
@@ -617,14 +625,14 @@ fn shown(command: &ParsedCommand, people: bool) -> Record {
             .with("previous", hex::encode(&set.previous))
             .with(
                 "principals",
-                set.operators.iter().map(|one| hex::encode(&one.id)).collect::<Vec<_>>(),
+                set.operators.iter().map(|operator| hex::encode(&operator.id)).collect::<Vec<_>>(),
             )
-            .with("fingerprints", fingerprints(set.operators.iter().map(|one| &one.key)))
+            .with("fingerprints", fingerprints(set.operators.iter().map(|operator| &operator.key)))
             .with("policy_signatures", set.policy_signatures)
             .with("identity_signatures", set.identity_signatures),
-        Payload::Rekey(one) => record
-            .with("id", hex::encode(&one.id))
-            .with("fingerprints", fingerprints(&one.keys)),
+        Payload::Rekey(rekey) => record
+            .with("id", hex::encode(&rekey.id))
+            .with("fingerprints", fingerprints(&rekey.keys)),
         _ => record,
     };
     record
@@ -636,19 +644,20 @@ fn shown(command: &ParsedCommand, people: bool) -> Record {
             command
                 .signatures
                 .iter()
-                .map(|one| hex::encode(one.key))
+                .map(|signature| hex::encode(signature.key))
                 .collect::<Vec<_>>(),
         )
         .with("body_hash", hex::encode(command.body_hash()))
 }
 
-fn submitted(record: Record, done: &Submitted) -> Record {
-    let record = record.with("log_index", done.index).with("repeated", done.repeated);
-    // 0 means that this kind of command makes no version.
-    if done.version == 0 {
+/// Adds the log index and the other results of a submission to a record.
+fn with_submission(record: Record, submission: &Submitted) -> Record {
+    let record = record.with("log_index", submission.index).with("repeated", submission.repeated);
+    // 0 means that this kind of command creates no version.
+    if submission.version == 0 {
         record
     } else {
-        record.with("version", done.version)
+        record.with("version", submission.version)
     }
 }
 
@@ -684,12 +693,12 @@ mod tests {
                 text: "permit(principal, action, resource);\r\n\u{202e}// harmless\rforbid(principal, action, resource);\n".into(),
             }],
         };
-        let structured = format!("{:?}", shown(&command(Payload::Policies(policies.clone())), false));
+        let structured = format!("{:?}", command_record(&command(Payload::Policies(policies.clone())), false));
         assert!(
             structured.contains("permit(principal, action, resource)"),
             "{structured}"
         );
-        let people = texts(&policies.sources);
+        let people = policy_texts(&policies.sources);
         assert!(people.contains("\npermit(principal, action, resource);\n"), "{people}");
         assert!(!people.contains('\u{202e}'), "{people}");
         assert!(
@@ -725,8 +734,8 @@ mod tests {
             Payload::Rekey(rekey),
             Payload::Change(change),
         ] {
-            let told = format!("{:?}", shown(&command(payload), true));
-            assert!(told.contains(&fingerprint) && told.contains(&"07".repeat(16)), "{told}");
+            let output = format!("{:?}", command_record(&command(payload), true));
+            assert!(output.contains(&fingerprint) && output.contains(&"07".repeat(16)), "{output}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! `dev`: a cluster on this machine, until Ctrl-C.
+//! `dev`: runs a development cluster on this machine until Ctrl-C.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::verbs::status;
 
-/// The policies of a new cluster. Without any, everything would be denied, which is right except for a first try.
-const POLICIES: &str = include_str!("dev.cedar");
+/// The initial policies of a development cluster. Without policies everything is denied, which is too strict for a
+/// first try.
+const INITIAL_POLICIES: &str = include_str!("dev.cedar");
 
-/// The context that `dev` writes.
+/// The name of the context that `dev` writes.
 const CONTEXT: &str = "dev";
 
 #[derive(Debug, Args)]
@@ -46,6 +47,7 @@ pub(crate) struct Dev {
     software_token: bool,
 }
 
+/// Runs `dev`.
 pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     if !matches!(dev.nodes, 3 | 5 | 7) {
         return Err(usage(format!("{} nodes; 3, 5 or 7 are possible", dev.nodes)));
@@ -59,7 +61,7 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     }
     // Do this before anything starts: Ctrl-C must always reach this process, which stops the nodes.
     let mut stop = stop_signals()?;
-    let mut cluster = take_up(&folder, dev).await?;
+    let mut cluster = open_or_create(&folder, dev).await?;
     let started = while_waiting("starting the nodes", cluster.start_all(READY_WITHIN)).await;
     started?;
     let identity = cluster
@@ -74,24 +76,25 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
         identity.display()
     ));
     if let Some(before) = written.displaced {
-        say(&moved(&before));
+        say(&displaced_context_warning(&before));
     }
     let flag = if written.chosen { "" } else { " --context dev" };
     say(&format!(
         "\nIn another terminal:\n  symbolon{flag} put prod/stripe/key\n  symbolon{flag} get prod/stripe/key --reveal\n  \
          symbolon{flag} policy show --text\n\nCtrl-C stops the nodes; their data stays."
     ));
-    let ended = watch(&mut cluster, &mut stop).await?;
+    let failure = watch(&mut cluster, &mut stop).await?;
     say("\nstopping");
     cluster.stop_all().await?;
-    match ended {
+    match failure {
         None => Ok(DONE),
         Some(error) => Err(error),
     }
 }
 
-/// Warns users of the other cluster in another terminal, before they notice it by their values.
-fn moved(before: &Displaced) -> String {
+/// Returns a warning that the `dev` context no longer points to its previous cluster, which another terminal may still
+/// be using.
+fn displaced_context_warning(before: &Displaced) -> String {
     let (place, back) = match before {
         Displaced::DevFolder(folder) => {
             let folder = folder.display();
@@ -107,7 +110,7 @@ fn moved(before: &Displaced) -> String {
     )
 }
 
-/// `$XDG_DATA_HOME/symbolon/dev-cluster`.
+/// Returns `$XDG_DATA_HOME/symbolon/dev-cluster`.
 fn default_folder() -> Result<PathBuf, Error> {
     let absolute = |variable: &str| {
         std::env::var_os(variable)
@@ -135,7 +138,8 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
     }
 }
 
-async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
+/// Opens the cluster in `folder`, or creates one if there is none or `--fresh` is given.
+async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     let exists = Paths::new(folder).description().is_file();
     if exists && !dev.fresh {
         return Cluster::open(folder).map_err(Error::from);
@@ -145,7 +149,7 @@ async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
         drop(Cluster::open(folder)?);
         std::fs::remove_dir_all(folder).map_err(|error| file(folder, &error))?;
     } else if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-        // A folder that the user chose may hold anything; the default one holds only the rest of a failed start.
+        // A directory that the user chose may hold anything; the default one holds only leftovers of a failed start.
         if dev.dir.is_none() && dev.fresh {
             std::fs::remove_dir_all(folder).map_err(|error| file(folder, &error))?;
         } else {
@@ -162,7 +166,7 @@ async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
         TokenKind::SoftHsm
     } else {
         say(
-            "note: SoftHSM is not installed, so the nodes' keys lie in files\n  next     \
+            "note: SoftHSM is not installed, so the nodes' keys are stored in files\n  next     \
              apt-get install softhsm2, then symbolon dev --dir NEW-FOLDER   (a new cluster, with PKCS#11 tokens)",
         );
         TokenKind::Software
@@ -172,20 +176,20 @@ async fn take_up(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
         token,
         ..Spec::default()
     };
-    let theirs = folder.exists();
-    let made = while_waiting("making tokens and a genesis roster", Cluster::create(folder, spec)).await;
-    if made.is_err() {
+    let existed = folder.exists();
+    let result = while_waiting("making tokens and a genesis roster", Cluster::create(folder, spec)).await;
+    if result.is_err() {
         // An incomplete cluster is useless, and the folder was empty before. The next start reports what cannot be
         // removed.
         remove_all_in(folder);
-        if !theirs {
+        if !existed {
             let _ = std::fs::remove_dir(folder);
         }
     }
-    made.map_err(Error::from)
+    result.map_err(Error::from)
 }
 
-/// Keeps the folder itself, which may be a symbolic link.
+/// Removes the contents of a directory, but keeps the directory itself, which may be a symbolic link.
 fn remove_all_in(folder: &Path) {
     for entry in folder.read_dir().into_iter().flatten().flatten() {
         let path = entry.path();
@@ -203,32 +207,34 @@ async fn show(cluster: &Cluster, identity: &Path, settings: &Settings) -> Result
         timeout: Some(settings.timeout),
         ..Global::default()
     };
-    let own = Settings::resolve(
+    let dev_settings = Settings::resolve(
         global,
         &Variables::default(),
         &Places::new(&Variables::of_this_process())?,
     )?;
-    let client = connect(&own).await?;
+    let client = connect(&dev_settings).await?;
     if client.policies().await?.version == 0 {
         let source = v1::PolicySource {
             name: "dev.cedar".to_owned(),
-            text: POLICIES.to_owned(),
+            text: INITIAL_POLICIES.to_owned(),
         };
         client.set_policies(Some(0), vec![source]).await?;
     }
     let answers = client.status().await;
-    status::show(&client, &answers, false, &own)?;
+    status::show(&client, &answers, false, &dev_settings)?;
     Ok(())
 }
 
-/// Ctrl-C, SIGTERM, and the end of the terminal, unless that is ignored, as under `nohup`.
-type Stop = (
+/// The streams of the signals that stop the cluster: SIGINT, SIGTERM, and SIGHUP unless it is ignored, as under
+/// `nohup`.
+type StopSignals = (
     tokio::signal::unix::Signal,
     tokio::signal::unix::Signal,
     Option<tokio::signal::unix::Signal>,
 );
 
-fn stop_signals() -> Result<Stop, Error> {
+/// Installs the handlers for the signals that stop the cluster.
+fn stop_signals() -> Result<StopSignals, Error> {
     let install = |kind| signal(kind).map_err(|error| local(format!("signals: {error}")));
     let outlives_terminal = is_ignored(nix::sys::signal::Signal::SIGHUP);
     let hangup = (!outlives_terminal).then(|| install(SignalKind::hangup()));
@@ -240,25 +246,25 @@ fn stop_signals() -> Result<Stop, Error> {
 }
 
 /// A node that fails within this time after a restart is not restarted again.
-const RESTART_PAUSE: Duration = Duration::from_secs(10);
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10);
 
-/// Waits for Ctrl-C, SIGTERM, or the end of the terminal. Restarts a node that ends, as a service manager would, so
-/// that users can kill one and see what happens.
-async fn watch(cluster: &mut Cluster, (interrupt, terminate, hangup): &mut Stop) -> Result<Option<Error>, Error> {
+/// Waits for SIGINT, SIGTERM or SIGHUP. Restarts a node that exits, as a service manager would, so that users can kill
+/// one and see what happens.
+async fn watch(cluster: &mut Cluster, (interrupt, terminate, hangup): &mut StopSignals) -> Result<Option<Error>, Error> {
     let mut restarted: BTreeMap<u16, Instant> = BTreeMap::new();
-    let mut look = tokio::time::interval(Duration::from_millis(500));
+    let mut poll = tokio::time::interval(Duration::from_millis(500));
     loop {
         tokio::select! {
             _ = interrupt.recv() => return Ok(None),
             _ = terminate.recv() => return Ok(None),
             Some(()) = async { hangup.as_mut()?.recv().await } => return Ok(None),
-            _ = look.tick() => {
+            _ = poll.tick() => {
                 for node in cluster.nodes() {
                     if let Some(status) = cluster.ended(node)? {
                         let log = cluster.paths().log(node);
                         let last = restarted.insert(node, Instant::now());
-                        // One that somebody has ended by SIGTERM has not failed.
-                        if !status.success() && last.is_some_and(|last| last.elapsed() < RESTART_PAUSE) {
+                        // A node that somebody stopped with SIGTERM has not failed.
+                        if !status.success() && last.is_some_and(|last| last.elapsed() < CRASH_LOOP_WINDOW) {
                             let error = local(format!("node {node} exited unexpectedly again ({status})"));
                             return Ok(Some(error.next(format!("less {}", log.display()))));
                         }
@@ -279,7 +285,7 @@ mod tests {
     fn the_policies_of_a_new_cluster_compile() {
         let source = symbolon_policy::Source {
             name: "dev.cedar".into(),
-            text: POLICIES.into(),
+            text: INITIAL_POLICIES.into(),
         };
         assert_eq!(symbolon_policy::PolicySet::compile(&[source]).unwrap().len(), 2);
     }

@@ -36,6 +36,7 @@ pub(crate) struct Man {
     folder: PathBuf,
 }
 
+/// Runs `explain`.
 pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     let Some(text) = &explain.code else {
         match output.for_people() {
@@ -46,7 +47,7 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     };
     let code = parse(text).ok_or_else(|| {
         usage(format!(
-            "'{}' is no code of this version",
+            "'{}' is not an error code of this version",
             symbolon_cli_common::output::printable(text)
         ))
         .next("symbolon explain --all")
@@ -55,6 +56,7 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     Ok(DONE)
 }
 
+/// Returns the record that explains an error code.
 fn entry(code: Code) -> Record {
     Record::new()
         .with("code", code.to_string())
@@ -63,7 +65,7 @@ fn entry(code: Code) -> Record {
         .with("next", advice(code))
 }
 
-/// `SY0403`, `sy403`, `403`.
+/// Parses an error code written as `SY0403`, `sy403` or `403`.
 fn parse(text: &str) -> Option<Code> {
     let digits = text
         .strip_prefix("SY")
@@ -76,6 +78,7 @@ fn parse(text: &str) -> Option<Code> {
     Code::from_number(digits.parse().ok()?)
 }
 
+/// Runs `completions`.
 pub(crate) fn completions(completions: &Completions, mut command: clap::Command) -> Result<u8, Error> {
     let mut script = Vec::new();
     clap_complete::generate(completions.shell, &mut command, "symbolon", &mut script);
@@ -83,6 +86,7 @@ pub(crate) fn completions(completions: &Completions, mut command: clap::Command)
     Ok(DONE)
 }
 
+/// Runs `man`.
 pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
     let failed = |error: std::io::Error| file(&man.folder, &error);
     std::fs::create_dir_all(&man.folder).map_err(failed)?;

@@ -1,4 +1,5 @@
-//! `doctor`: this machine's settings and its way to the cluster, one line a check, each with the next step.
+//! `doctor`: checks this machine's settings and its connection to the cluster. Each check prints one line, with a next
+//! step if it finds a problem.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -17,13 +18,14 @@ use symbolon_wire::{Code, tls};
 
 use crate::unknown_key::explain_unknown_key;
 use crate::verbs::status::{self, Answer};
-use crate::verbs::warnings::{audit_faults, odd_clocks};
+use crate::verbs::warnings::{audit_faults, skewed_clocks};
 use crate::verbs::{forks, unseal_keys};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon doctor\n  symbolon --context prod doctor -o json")]
 pub(crate) struct Doctor {}
 
+/// The outcome of a check, ordered by severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Ok,
@@ -32,7 +34,7 @@ enum Verdict {
 }
 
 impl Verdict {
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Warn => "warn",
@@ -41,32 +43,37 @@ impl Verdict {
     }
 }
 
+/// The result of one check, which is printed as one line.
 #[derive(Debug)]
-struct Line {
+struct CheckResult {
     verdict: Verdict,
+    /// The name of the check.
     check: &'static str,
-    found: String,
+    finding: String,
+    /// The next step that fixes the problem.
     next: Option<String>,
 }
 
-/// The checks so far.
+/// The results of the checks that have run so far.
 #[derive(Debug, Default)]
-struct Lines(Vec<Line>);
+struct CheckResults(Vec<CheckResult>);
 
-impl Lines {
-    fn add(&mut self, verdict: Verdict, check: &'static str, found: impl Into<String>, next: Option<&str>) {
-        self.0.push(Line {
+impl CheckResults {
+    fn add(&mut self, verdict: Verdict, check: &'static str, finding: impl Into<String>, next: Option<&str>) {
+        self.0.push(CheckResult {
             verdict,
             check,
-            found: found.into(),
+            finding: finding.into(),
             next: next.map(str::to_owned),
         });
     }
 
-    fn ok(&mut self, check: &'static str, found: impl Into<String>) {
-        self.add(Verdict::Ok, check, found, None);
+    /// Records a check that passed.
+    fn ok(&mut self, check: &'static str, finding: impl Into<String>) {
+        self.add(Verdict::Ok, check, finding, None);
     }
 
+    /// Records a check that failed with `error`.
     fn fail(&mut self, check: &'static str, error: &Error) {
         let because: String = error.because.iter().map(|reason| format!("; {reason}")).collect();
         self.add(
@@ -77,25 +84,27 @@ impl Lines {
         );
     }
 
+    /// Returns the most severe verdict so far.
     fn worst(&self) -> Verdict {
         self.0.iter().map(|line| line.verdict).max().unwrap_or(Verdict::Ok)
     }
 }
 
+/// Runs `doctor`.
 pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
-    let mut lines = Lines::default();
-    configuration(settings, &mut lines);
-    let own = identity(settings, &mut lines);
+    let mut lines = CheckResults::default();
+    check_configuration(settings, &mut lines);
+    let has_identity = identity(settings, &mut lines);
     match session::endpoint(settings) {
         Ok(_) => {
             lines.ok("cluster", settings.endpoint.as_deref().unwrap_or_default().trim());
-            if own {
+            if has_identity {
                 cluster(settings, &mut lines).await?;
             }
         }
         Err(error) => lines.fail("cluster", &error),
     }
-    development(&mut lines);
+    check_development_tools(&mut lines);
     show(&lines, settings)?;
     Ok(if lines.worst() == Verdict::Fail {
         Exit::Failure as u8
@@ -104,9 +113,9 @@ pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
     })
 }
 
-fn configuration(settings: &Settings, lines: &mut Lines) {
+fn check_configuration(settings: &Settings, lines: &mut CheckResults) {
     match settings.files.as_slice() {
-        // A job needs none: address and login come from its platform.
+        // A CI job needs no file, because its platform provides the address and the login.
         [] if settings.endpoint.is_some() => return,
         [] => lines.add(
             Verdict::Warn,
@@ -130,7 +139,8 @@ fn configuration(settings: &Settings, lines: &mut Lines) {
     }
 }
 
-fn identity(settings: &Settings, lines: &mut Lines) -> bool {
+/// Checks the identity and its directory. Returns whether the identity could be loaded.
+fn identity(settings: &Settings, lines: &mut CheckResults) -> bool {
     let identity = match session::identity(settings) {
         Ok(identity) => identity,
         Err(error) => {
@@ -171,7 +181,8 @@ fn identity(settings: &Settings, lines: &mut Lines) -> bool {
     true
 }
 
-async fn cluster(settings: &Settings, lines: &mut Lines) -> Result<(), Error> {
+/// Connects to the cluster, and checks its roster, nodes and policies.
+async fn cluster(settings: &Settings, lines: &mut CheckResults) -> Result<(), Error> {
     let client = match session::connect(settings).await {
         Ok(client) => client,
         Err(error) => {
@@ -196,46 +207,48 @@ async fn cluster(settings: &Settings, lines: &mut Lines) -> Result<(), Error> {
     Ok(())
 }
 
-/// Names policies and platforms that give secrets to strangers. A caller without the right to read policies is told nothing.
-async fn policies(client: &Client, lines: &mut Lines) {
+/// Warns about policies and issuers that give outside contributors access to secrets. Reports nothing if the caller may
+/// not read policies.
+async fn policies(client: &Client, lines: &mut CheckResults) {
     let Ok(current) = client.policies().await else {
         return;
     };
-    for name in forks::let_in(&current.sources) {
-        let found = format!("{name} lets builds of forks read the project's secrets");
+    for name in forks::policies_admitting_forks(&current.sources) {
+        let finding = format!("{name} lets builds of forks read the project's secrets");
         let next = "run the symbolon allow in its first line again, with --claim, and delete this file";
-        lines.add(Verdict::Warn, "policies", found, Some(next));
+        lines.add(Verdict::Warn, "policies", finding, Some(next));
     }
-    let issuers = client.issuers().await.map(|all| all.issuers).unwrap_or_default();
-    for issuer in issuers.into_iter().filter_map(|one| one.set) {
-        if let Some(events) = forks::taken_for_own(&issuer) {
-            let found = format!(
+    let issuers = client.issuers().await.map(|response| response.issuers).unwrap_or_default();
+    for issuer in issuers.into_iter().filter_map(|issuer| issuer.set) {
+        if let Some(events) = forks::missing_outsider_events(&issuer) {
+            let finding = format!(
                 "jobs of {} that outsiders can start count as its own: {events}",
                 issuer.name
             );
             lines.add(
                 Verdict::Warn,
                 "issuers",
-                found,
+                finding,
                 Some("run the same symbolon issuer add again"),
             );
         }
     }
 }
 
-async fn nodes(client: &Client, settings: &Settings, lines: &mut Lines) -> Result<(), Error> {
+/// Checks each node's state, TLS group, clock and audit log, and whether a quorum is serving.
+async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -> Result<(), Error> {
     let mut serving = 0_u16;
     let asked_ms = now_ms()?;
     let answers = client.status().await;
     let (n, needed) = (client.roster().nodes.len(), client.roster().threshold);
-    let moves = log_time_moves(&answers, needed);
+    let advances = log_time_advances(&answers, needed);
     let lost = status::lost(&answers);
     let known = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let odd = odd_clocks(&Vec::from_iter(known), now_ms()?);
+    let odd = skewed_clocks(&Vec::from_iter(known), now_ms()?);
     old_clients(&answers, lines);
-    for warning in unseal_keys::look(client, &answers).await.unwrap_or_default() {
+    for warning in unseal_keys::check(client, &answers).await.unwrap_or_default() {
         lines.add(Verdict::Warn, "unseal keys", warning, None);
     }
     for (node, answer) in answers {
@@ -250,54 +263,54 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut Lines) -> Resul
                 continue;
             }
             Err(error) => {
-                let found = format!("node {node}: {}", error.message);
-                lines.add(Verdict::Warn, "node", found, error.next.as_deref());
+                let finding = format!("node {node}: {}", error.message);
+                lines.add(Verdict::Warn, "node", finding, error.next.as_deref());
                 continue;
             }
         };
-        // Earlier builds show log time alone, and while that stands still, every clock would seem wrong.
-        let shown = match status.clock_ms {
-            0 => Some(status.log_time_ms).filter(|_| moves),
+        // Earlier builds report only log time. While that is stopped, every clock would seem wrong.
+        let node_time_ms = match status.clock_ms {
+            0 => Some(status.log_time_ms).filter(|_| advances),
             clock_ms => Some(clock_ms),
         };
-        // A silent node delays the others' answers here.
+        // An unresponsive node delays the other nodes' answers here.
         let now = now_ms()?;
-        let apart = shown.map_or(0, |shown| shown.saturating_sub(now).max(asked_ms.saturating_sub(shown)));
-        let clock = match shown {
-            Some(_) => format!("clock {apart} ms apart"),
-            None => "clock not compared: log time stands still without a quorum".to_owned(),
+        let skew_ms = node_time_ms.map_or(0, |node_time_ms| node_time_ms.saturating_sub(now).max(asked_ms.saturating_sub(node_time_ms)));
+        let clock = match node_time_ms {
+            Some(_) => format!("clock {skew_ms} ms apart"),
+            None => "clock not compared: log time does not advance without a quorum".to_owned(),
         };
-        let found = format!("node {node} {}, {}, {clock}", status.state, status.tls_group);
+        let finding = format!("node {node} {}, {}, {clock}", status.state, status.tls_group);
         if status.tls_group != tls::GROUP {
             lines.add(
                 Verdict::Fail,
                 "node",
-                found,
+                finding,
                 Some("its connections are not post-quantum: do not use it"),
             );
-        } else if apart > ms(CLOCK_APART_FAIL) {
-            // Most nodes decide whose clock is off.
+        } else if skew_ms > ms(CLOCK_APART_FAIL) {
+            // The majority of the nodes decides whose clock is wrong.
             let next = match odd.contains_key(&node) {
                 true => format!("set the clock of node {node} (NTP)"),
                 false => "set this machine's clock (NTP)".to_owned(),
             };
-            lines.add(Verdict::Fail, "node", found, Some(&next));
+            lines.add(Verdict::Fail, "node", finding, Some(&next));
         } else if status.state != "serving" {
             lines.add(
                 Verdict::Warn,
                 "node",
-                format!("{found}: {}", status.reason),
+                format!("{finding}: {}", status.reason),
                 Some("symbolon status"),
             );
-        } else if apart > ms(CLOCK_APART_WARN) {
+        } else if skew_ms > ms(CLOCK_APART_WARN) {
             lines.add(
                 Verdict::Warn,
                 "node",
-                found,
+                finding,
                 Some("compare this machine's clock with the nodes' (NTP)"),
             );
         } else {
-            lines.ok("node", found);
+            lines.ok("node", finding);
         }
         for fault in audit_faults(node, &status) {
             let next = "symbolon status; keep that node's disk and log: they are the evidence";
@@ -317,8 +330,8 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut Lines) -> Resul
     Ok(())
 }
 
-/// Names those whose programs know older formats than the nodes.
-fn old_clients(answers: &[Answer], lines: &mut Lines) {
+/// Warns about principals whose clients use older formats than the nodes.
+fn old_clients(answers: &[Answer], lines: &mut CheckResults) {
     let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let names: BTreeSet<&str> = known
         .flat_map(|status| &status.old_clients)
@@ -326,23 +339,23 @@ fn old_clients(answers: &[Answer], lines: &mut Lines) {
         .collect();
     if !names.is_empty() {
         let names = Vec::from_iter(names).join(", ");
-        let found = format!(
+        let finding = format!(
             "old builds: if a node loses its fragments of their values, these cannot be proven afterwards; some may also stop \
              when nodes are replaced: {names}"
         );
         let next = "install this version of symbolon there";
-        lines.add(Verdict::Warn, "clients", found, Some(next));
+        lines.add(Verdict::Warn, "clients", finding, Some(next));
     }
 }
 
-/// Whether log time advances: it does while a quorum has a leader, which logs the nodes' clocks every second.
-fn log_time_moves(answers: &[Answer], needed: u16) -> bool {
+/// Returns whether log time advances. It does while a quorum has a leader, which logs the nodes' clocks every second.
+fn log_time_advances(answers: &[Answer], needed: u16) -> bool {
     let led = |(_, answer): &&Answer| matches!(answer, Ok(status) if status.state == "serving" && status.leader != 0);
     answers.iter().filter(led).count() >= usize::from(needed)
 }
 
 /// Checks the tools that only `dev` and `demo` need.
-fn development(lines: &mut Lines) {
+fn check_development_tools(lines: &mut CheckResults) {
     let tools = [
         ("softhsm2-util", "apt-get install softhsm2"),
         ("gcore", "apt-get install gdb"),
@@ -368,23 +381,24 @@ fn development(lines: &mut Lines) {
     }
 }
 
-fn show(lines: &Lines, settings: &Settings) -> Result<(), Error> {
+/// Prints the results in the selected output format.
+fn show(lines: &CheckResults, settings: &Settings) -> Result<(), Error> {
     if settings.output.format != Format::Table || settings.output.field.is_some() {
-        let record = |line: &Line| {
+        let record = |line: &CheckResult| {
             Record::new()
-                .with("verdict", line.verdict.word())
+                .with("verdict", line.verdict.label())
                 .with("check", line.check)
-                .with("found", line.found.as_str())
+                .with("found", line.finding.as_str())
                 .with("next", line.next.clone())
         };
         return settings
             .output
             .list(&lines.0.iter().map(record).collect::<Vec<_>>(), "");
     }
-    let painted = colour(std::io::IsTerminal::is_terminal(&std::io::stdout()));
+    let use_colour = colour(std::io::IsTerminal::is_terminal(&std::io::stdout()));
     let text = lines.0.iter().map(|line| {
-        let word = match (painted, line.verdict) {
-            (false, verdict) => format!("{:4}", verdict.word()),
+        let label = match (use_colour, line.verdict) {
+            (false, verdict) => format!("{:4}", verdict.label()),
             (true, Verdict::Ok) => "\x1b[32mok  \x1b[0m".to_owned(),
             (true, Verdict::Warn) => "\x1b[33mwarn\x1b[0m".to_owned(),
             (true, Verdict::Fail) => "\x1b[31mfail\x1b[0m".to_owned(),
@@ -395,9 +409,9 @@ fn show(lines: &Lines, settings: &Settings) -> Result<(), Error> {
             .map(|next| format!("      next  {}\n", next.replace('\n', "\n            ")))
             .unwrap_or_default();
         format!(
-            "{word}  {:13}  {}\n{next}",
+            "{label}  {:13}  {}\n{next}",
             line.check,
-            symbolon_cli_common::output::printable(&line.found)
+            symbolon_cli_common::output::printable(&line.finding)
         )
     });
     write_all(&text.collect::<String>())
@@ -418,9 +432,9 @@ mod tests {
             })
         };
         let silent = || Err(Error::new(Code::Timeout, "no answer"));
-        assert!(log_time_moves(&[(1, led(1)), (2, led(1)), (3, silent())], 2));
-        assert!(!log_time_moves(&[(1, led(1)), (2, silent()), (3, silent())], 2));
-        assert!(!log_time_moves(&[(1, led(0)), (2, led(0)), (3, led(0))], 2));
+        assert!(log_time_advances(&[(1, led(1)), (2, led(1)), (3, silent())], 2));
+        assert!(!log_time_advances(&[(1, led(1)), (2, silent()), (3, silent())], 2));
+        assert!(!log_time_advances(&[(1, led(0)), (2, led(0)), (3, led(0))], 2));
     }
 
     #[test]
@@ -431,7 +445,7 @@ mod tests {
                 ..StatusReply::default()
             })
         };
-        let mut lines = Lines::default();
+        let mut lines = CheckResults::default();
         old_clients(&[(1, knows(&[]))], &mut lines);
         assert!(lines.0.is_empty());
         old_clients(
@@ -443,22 +457,22 @@ mod tests {
         );
         assert_eq!(lines.worst(), Verdict::Warn);
         assert!(
-            lines.0[0].found.ends_with(": spiffe://a/a, spiffe://a/b"),
+            lines.0[0].finding.ends_with(": spiffe://a/a, spiffe://a/b"),
             "{}",
-            lines.0[0].found
+            lines.0[0].finding
         );
     }
 
     #[test]
     fn the_worst_line_decides() {
-        let mut lines = Lines::default();
+        let mut lines = CheckResults::default();
         assert_eq!(lines.worst(), Verdict::Ok);
         lines.add(Verdict::Warn, "x", "y", None);
         lines.ok("x", "y");
         assert_eq!(lines.worst(), Verdict::Warn);
         lines.fail("x", &Error::new(Code::Local, "what").because("why").next("do"));
         assert_eq!(lines.worst(), Verdict::Fail);
-        assert_eq!(lines.0[2].found, "what; why");
+        assert_eq!(lines.0[2].finding, "what; why");
         assert_eq!(lines.0[2].next.as_deref(), Some("do"));
     }
 }

@@ -1,4 +1,5 @@
-//! `edit`: changes a value in the user's editor. The text lies in memory alone, in a folder that only the user may read.
+//! `edit`: changes a value in the user's editor. The text is stored only in memory, in a directory that only the user
+//! can read.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{IsTerminal, Write};
@@ -33,6 +34,7 @@ pub(crate) struct Edit {
     path: String,
 }
 
+/// Runs `edit`.
 pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&edit.path)?;
     if !std::io::stdin().is_terminal() {
@@ -42,7 +44,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
     let read = while_waiting("reading", client.get(path.as_str(), None, "edit")).await;
     let (before, options) = match read {
         Ok(opened) => {
-            let ttl_ms = left(&client, &path, opened.version).await?;
+            let ttl_ms = remaining_ttl_ms(&client, &path, opened.version).await?;
             let options = PutOptions {
                 content_type: opened.content_type,
                 ttl_ms,
@@ -52,9 +54,9 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
             (Zeroizing::new(opened.value.expose().to_vec()), options)
         }
         Err(error) if error.code == Code::NotFound => {
-            // A secret whose versions are hidden has some all the same.
+            // A secret whose versions are all deleted still has a latest version.
             let latest = match client.metadata(path.as_str()).await {
-                Ok(there) => there.latest,
+                Ok(metadata) => metadata.latest,
                 Err(error) if error.code == Code::NotFound => 0,
                 Err(error) => return Err(error),
             };
@@ -98,24 +100,25 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
     Ok(DONE)
 }
 
-/// How long a version still lives; 0: it does not expire.
-async fn left(client: &Client, path: &Path, version: u64) -> Result<u64, Error> {
-    let there = client.metadata(path.as_str()).await;
-    let there = there.map_err(|error| error.because("whether the value expires is kept with its metadata"))?;
-    let found = there.versions.iter().find(|found| found.version == version);
-    match found.map_or(0, |found| found.expires_ms) {
+/// Returns the remaining lifetime of a version in milliseconds, or 0 if it does not expire.
+async fn remaining_ttl_ms(client: &Client, path: &Path, version: u64) -> Result<u64, Error> {
+    let metadata = client.metadata(path.as_str()).await;
+    let metadata = metadata.map_err(|error| error.because("whether the value expires is kept with its metadata"))?;
+    let info = metadata.versions.iter().find(|info| info.version == version);
+    match info.map_or(0, |info| info.expires_ms) {
         0 => Ok(0),
         expires => Ok(expires.saturating_sub(now_ms()?).max(1)),
     }
 }
 
-/// A text in memory, for an editor. It is removed when this is dropped.
+/// A file on an in-memory file system that holds the text for the editor. It is removed when this value is dropped.
 struct EditorFile {
     folder: PathBuf,
     file: PathBuf,
 }
 
 impl EditorFile {
+    /// Creates the file `name` with `text`, in a new private directory in memory.
     fn make(text: &[u8], name: &str) -> Result<Self, Error> {
         let memory = [
             std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from),
@@ -123,7 +126,7 @@ impl EditorFile {
         ];
         let mut memory = memory.into_iter().flatten().filter(|folder| folder.is_dir());
         let memory = memory.next().ok_or_else(|| {
-            local("there is no folder in memory, and a value must not reach a disk").next("mount /dev/shm")
+            local("there is no in-memory directory, and a value must not reach a disk").next("mount /dev/shm")
         })?;
         let folder = memory.join(format!(
             "symbolon-edit.{}.{:08x}",
@@ -142,7 +145,8 @@ impl EditorFile {
         Ok(editor_file)
     }
 
-    /// Runs the editor. Ctrl-C in it reaches this process too, and must not end it: the text would stay behind.
+    /// Runs the editor. Ctrl-C in the editor also reaches this process, which must not exit, because the file would be
+    /// left behind.
     async fn open(&self) -> Result<(), Error> {
         let named = ["VISUAL", "EDITOR"].map(std::env::var_os);
         let editor = named
@@ -153,9 +157,9 @@ impl EditorFile {
         let shown = editor.to_string_lossy().into_owned();
         // As git does it: the setting may have arguments.
         let failed = |error: std::io::Error| local(format!("the editor: {error}"));
-        let take = |kind| signal(kind).map_err(failed);
-        let (mut interrupt, mut quit) = (take(SignalKind::interrupt())?, take(SignalKind::quit())?);
-        let (mut terminate, mut hangup) = (take(SignalKind::terminate())?, take(SignalKind::hangup())?);
+        let catch = |kind| signal(kind).map_err(failed);
+        let (mut interrupt, mut quit) = (catch(SignalKind::interrupt())?, catch(SignalKind::quit())?);
+        let (mut terminate, mut hangup) = (catch(SignalKind::terminate())?, catch(SignalKind::hangup())?);
         let mut command = tokio::process::Command::new("sh");
         command
             .arg("-c")
@@ -163,31 +167,31 @@ impl EditorFile {
             .arg(&editor)
             .arg(&self.file);
         let mut running = command.kill_on_drop(true).spawn().map_err(failed)?;
-        let ended = loop {
+        let status = loop {
             tokio::select! {
-                ended = running.wait() => break ended.map_err(failed)?,
+                status = running.wait() => break status.map_err(failed)?,
                 _ = interrupt.recv() => {}
                 _ = quit.recv() => {}
-                _ = terminate.recv() => return Err(local("ended by a signal; nothing was stored")),
+                _ = terminate.recv() => return Err(local("interrupted by a signal; nothing was stored")),
                 _ = hangup.recv() => return Err(local("the terminal is gone; nothing was stored")),
             }
         };
-        match ended.success() {
+        match status.success() {
             true => Ok(()),
             false => {
-                Err(local(format!("{shown} ended with {ended}; nothing was stored")).next("set EDITOR to your editor"))
+                Err(local(format!("{shown} ended with {status}; nothing was stored")).next("set EDITOR to your editor"))
             }
         }
     }
 
-    /// The text as it is now. Editors end a file with a line end; one that was not there before is dropped.
+    /// Reads the edited text. Editors end a file with a newline, so a final newline is dropped unless `before` had one.
     fn read(&self, before: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
         let open = std::fs::File::open(&self.file).map_err(|error| file(&self.file, &error))?;
         let read = read_limited(open, "the text", VALUE_BYTES_MAX)?;
-        Ok(Zeroizing::new(as_before(read.expose(), before).to_vec()))
+        Ok(Zeroizing::new(strip_added_newline(read.expose(), before).to_vec()))
     }
 
-    /// Leaves the file where it is.
+    /// Keeps the file instead of removing it, and returns its path.
     fn keep(self) -> PathBuf {
         std::mem::ManuallyDrop::new(self).file.clone()
     }
@@ -204,7 +208,8 @@ impl Drop for EditorFile {
     }
 }
 
-fn as_before<'a>(after: &'a [u8], before: &[u8]) -> &'a [u8] {
+/// Removes the final newline from `after`, unless `before` also ended with one.
+fn strip_added_newline<'a>(after: &'a [u8], before: &[u8]) -> &'a [u8] {
     match after.strip_suffix(b"\n") {
         Some(rest) if !before.ends_with(b"\n") => rest,
         _ => after,
@@ -217,10 +222,10 @@ mod tests {
 
     #[test]
     fn only_the_editor_s_own_line_end_is_dropped() {
-        assert_eq!(as_before(b"new\n", b"old"), b"new");
-        assert_eq!(as_before(b"new\n", b"old\n"), b"new\n");
-        assert_eq!(as_before(b"new", b"old\n"), b"new");
-        assert_eq!(as_before(b"two\n\n", b""), b"two\n");
+        assert_eq!(strip_added_newline(b"new\n", b"old"), b"new");
+        assert_eq!(strip_added_newline(b"new\n", b"old\n"), b"new\n");
+        assert_eq!(strip_added_newline(b"new", b"old\n"), b"new");
+        assert_eq!(strip_added_newline(b"two\n\n", b""), b"two\n");
     }
 
     #[test]

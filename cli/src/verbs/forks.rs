@@ -1,4 +1,5 @@
-//! Builds of forks that a platform takes for the project itself: strangers could read the project's secrets in them.
+//! Guards against builds of forks that an identity provider treats as the project itself, in which outside contributors
+//! could read the project's secrets.
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
@@ -7,18 +8,19 @@ use symbolon_wire::v1;
 
 use crate::platforms::{Forks, PLATFORMS, Platform};
 
-/// Refuses a policy for a platform's jobs that would let in builds of forks, or warns where no claim tells them apart.
-pub(crate) fn keep_out(issuer: &v1::SetIssuer, claims: &[String]) -> Result<(), Error> {
+/// Rejects a policy for an issuer's jobs that would admit builds of forks, or warns if no claim distinguishes such
+/// builds.
+pub(crate) fn check_excludes_forks(issuer: &v1::SetIssuer, claims: &[String]) -> Result<(), Error> {
     let Some(platform) = Platform::of(issuer) else {
         return Ok(());
     };
-    let named = |origin: &str| {
+    let has_claim = |origin: &str| {
         let names = |claim: &String| claim.split_once('=').is_some_and(|(claim, _)| claim == origin);
         claims.iter().any(names)
     };
     match platform.forks {
-        Forks::Claim(origin) if !named(origin) => Err(usage(
-            "strangers could read these secrets: builds of forks have the project's own id",
+        Forks::Claim(origin) if !has_claim(origin) => Err(usage(
+            "outside contributors could read these secrets: builds of forks have the project's own id",
         )
         .because("a project may pass secrets to builds of forks")
         .next(format!(
@@ -36,24 +38,25 @@ pub(crate) fn keep_out(issuer: &v1::SetIssuer, claims: &[String]) -> Result<(), 
     }
 }
 
-/// Names of policies that let in builds of forks, though a claim could keep them out.
-pub(crate) fn let_in(sources: &[v1::PolicySource]) -> Vec<&str> {
+/// Returns the names of the policies that admit builds of forks, although a claim could exclude them.
+pub(crate) fn policies_admitting_forks(sources: &[v1::PolicySource]) -> Vec<&str> {
     let is_open = |policy: &str| {
         PLATFORMS.iter().any(|platform| {
             let Forks::Claim(origin) = platform.forks else {
                 return false;
             };
             let names = |claim: &str, by_anyone| policy.contains(&group("", claim, "", by_anyone));
-            let lets_in = |claim: &&str| names(claim, false) && !names(claim, true);
-            platform.who.iter().any(lets_in) && !policy.contains(origin)
+            let admits = |claim: &&str| names(claim, false) && !names(claim, true);
+            platform.who.iter().any(admits) && !policy.contains(origin)
         })
     };
     let open = sources.iter().filter(|source| source.text.split("permit").any(is_open));
     open.map(|source| source.name.as_str()).collect()
 }
 
-/// The events that outsiders cause and that an earlier build did not know as such.
-pub(crate) fn taken_for_own(issuer: &v1::SetIssuer) -> Option<String> {
+/// Returns the events that outside contributors can trigger but that the issuer's settings do not list, because an
+/// earlier build wrote them.
+pub(crate) fn missing_outsider_events(issuer: &v1::SetIssuer) -> Option<String> {
     let mut missing = Platform::of(issuer)?.rules().outside;
     missing.retain(|event| !issuer.outside.contains(event));
     let names: Vec<String> = missing.into_iter().map(|event| event.text).collect();
@@ -67,23 +70,23 @@ mod tests {
     #[test]
     fn a_platform_that_an_earlier_build_has_set_lacks_events() {
         let mut github = Platform::find("github").unwrap().rules();
-        assert_eq!(taken_for_own(&github), None);
+        assert_eq!(missing_outsider_events(&github), None);
         github.outside.retain(|event| event.text != "check_run");
-        assert_eq!(taken_for_own(&github).unwrap(), "check_run");
+        assert_eq!(missing_outsider_events(&github).unwrap(), "check_run");
     }
 
     #[test]
     fn a_build_of_a_fork_gets_no_secrets_of_the_project_unless_a_policy_says_so() {
         let circleci = Platform::find("circleci").unwrap().rules();
-        assert!(keep_out(&circleci, &["oidc.circleci.com/vcs-ref=refs/heads/main".to_owned()]).is_err());
+        assert!(check_excludes_forks(&circleci, &["oidc.circleci.com/vcs-ref=refs/heads/main".to_owned()]).is_err());
         assert!(
-            keep_out(
+            check_excludes_forks(
                 &circleci,
                 &["oidc.circleci.com/vcs-origin=github.com/acme/shop".to_owned()]
             )
             .is_ok()
         );
-        assert!(keep_out(&Platform::find("github").unwrap().rules(), &[]).is_ok());
+        assert!(check_excludes_forks(&Platform::find("github").unwrap().rules(), &[]).is_ok());
     }
 
     #[test]
@@ -106,6 +109,6 @@ mod tests {
                 "permit(principal in Group::\"github:repository_id=7\", action, resource);",
             ),
         ];
-        assert_eq!(let_in(&sources), ["open"]);
+        assert_eq!(policies_admitting_forks(&sources), ["open"]);
     }
 }

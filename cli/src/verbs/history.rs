@@ -25,38 +25,39 @@ pub(crate) struct History {
     path: String,
 }
 
+/// Runs `history`.
 pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&history.path)?;
     let client = connect(settings).await?;
-    let found = while_waiting("reading", client.metadata(path.as_str())).await;
-    let found = found.map_err(|error| match error.code {
+    let metadata = while_waiting("reading", client.metadata(path.as_str())).await;
+    let metadata = metadata.map_err(|error| match error.code {
         Code::NotFound => error.next(list_beside(&path)),
         _ => error,
     })?;
     let (n, now_ms) = (client.roster().n(), now_ms()?);
-    let records: Vec<Record> = found.versions.iter().map(|version| line(version, n, now_ms)).collect();
+    let records: Vec<Record> = metadata.versions.iter().map(|version| version_record(version, n, now_ms)).collect();
     settings.output.list(&records, "no versions")?;
-    if found
+    if metadata
         .custom
         .iter()
-        .any(|entry| entry.key == symbolon_import::LEAKED && entry.text.parse() == Ok(found.latest))
+        .any(|entry| entry.key == symbolon_import::LEAKED && entry.text.parse() == Ok(metadata.latest))
     {
         symbolon_cli_common::output::say(&format!(
             "warning: version {} counts as leaked. Get a new key, then symbolon put {path}",
-            found.latest
+            metadata.latest
         ));
     }
     Ok(DONE)
 }
 
-fn line(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
+fn version_record(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
     let author = match version.author_name.as_str() {
         "" => hex::encode(&version.author),
         name => name.to_owned(),
     };
     Record::new()
         .with("version", version.version)
-        .with("state", standing(version, now_ms))
+        .with("state", version_state(version, now_ms))
         .with("created", time(version.created_ms))
         .with("expires", time(version.expires_ms))
         .with("author", author)
@@ -68,13 +69,14 @@ fn line(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
         .with("log_index", version.log_index)
 }
 
-/// The longest value that a ciphertext of this length may hold.
+/// Returns the maximum length of a value whose ciphertext has this length.
 fn bytes_at_most(ciphertext_bytes: u32) -> u64 {
     u64::from(ciphertext_bytes).saturating_sub((TAG_BYTES + LENGTH_BYTES) as u64)
 }
 
-/// Whether a version can be read, by this machine's clock: users compare expiry times with that.
-fn standing(version: &v1::VersionInfo, now_ms: u64) -> &'static str {
+/// Returns the state of a version. Expiry is judged by this machine's clock, because users compare expiry times with
+/// it.
+fn version_state(version: &v1::VersionInfo, now_ms: u64) -> &'static str {
     match version {
         version if version.destroyed => "destroyed",
         version if version.deleted => "hidden",
@@ -94,15 +96,15 @@ mod tests {
             deleted,
             ..v1::VersionInfo::default()
         };
-        assert_eq!(standing(&version(0, false), 10), "live");
-        assert_eq!(standing(&version(11, false), 10), "live");
-        assert_eq!(standing(&version(10, false), 10), "expired");
-        assert_eq!(standing(&version(10, true), 10), "hidden");
+        assert_eq!(version_state(&version(0, false), 10), "live");
+        assert_eq!(version_state(&version(11, false), 10), "live");
+        assert_eq!(version_state(&version(10, false), 10), "expired");
+        assert_eq!(version_state(&version(10, true), 10), "hidden");
         let destroyed = v1::VersionInfo {
             destroyed: true,
             ..version(10, true)
         };
-        assert_eq!(standing(&destroyed, 10), "destroyed");
+        assert_eq!(version_state(&destroyed, 10), "destroyed");
     }
 
     #[test]

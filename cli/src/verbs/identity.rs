@@ -1,5 +1,5 @@
-//! `identity new|show`: keys in files. The private half never leaves its file; the public half is beside it, for the
-//! operator who registers it.
+//! `identity new|show`: manages identity files. The private key never leaves its file. The public key is written next
+//! to it, for the operator who registers it.
 
 use std::path::{Path, PathBuf};
 
@@ -55,16 +55,17 @@ pub(crate) struct New {
     passphrase: bool,
 }
 
-/// The public half of an identity, as a file.
+/// The file format of the public half of an identity.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PublicFile {
     name: String,
     principal: String,
+    /// The public key, as hex-encoded SPKI.
     key: String,
 }
 
-/// A public half that was read and checked.
+/// The public half of an identity, parsed and validated.
 #[derive(Debug, Clone)]
 pub(crate) struct Public {
     pub(crate) name: SpiffeId,
@@ -76,54 +77,56 @@ impl Public {
     /// Reads `FILE.pub`.
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
         let text = text::read(path)?;
-        let bad = |what: String| {
+        let invalid = |reason: String| {
             local(format!(
-                "{} is not the public half of an identity: {what}",
+                "{} is not the public half of an identity: {reason}",
                 path.display()
             ))
         };
         let hint = "symbolon identity new writes it beside the identity";
-        let parsed: PublicFile = toml::from_str(&text).map_err(|error| bad(error.message().to_owned()).next(hint))?;
-        let spki = hex::decode(&parsed.key).map_err(|_| bad("'key' is not hex".to_owned()))?;
+        let parsed: PublicFile = toml::from_str(&text).map_err(|error| invalid(error.message().to_owned()).next(hint))?;
+        let spki = hex::decode(&parsed.key).map_err(|_| invalid("'key' is not hex".to_owned()))?;
         Ok(Self {
-            name: SpiffeId::parse(&parsed.name).map_err(|error| bad(format!("'name': {error}")))?,
+            name: SpiffeId::parse(&parsed.name).map_err(|error| invalid(format!("'name': {error}")))?,
             principal: principal_id(&parsed.principal)
-                .ok_or_else(|| bad("'principal' is not 32 hex digits".to_owned()))?,
-            key: VerifyingKey::parse(&spki).map_err(|error| bad(format!("'key': {error}")))?,
+                .ok_or_else(|| invalid("'principal' is not 32 hex digits".to_owned()))?,
+            key: VerifyingKey::parse(&spki).map_err(|error| invalid(format!("'key': {error}")))?,
         })
     }
 }
 
+/// Parses a principal id from hex digits.
 fn principal_id(text: &str) -> Option<PrincipalId> {
     PrincipalId::parse(&hex::decode(text).ok()?).ok()
 }
 
-/// `operator new`.
+/// Runs `operator new`.
 pub(crate) fn new_operator(new: &New, settings: &Settings) -> Result<u8, Error> {
-    make(new, None, settings)
+    create_identity(new, None, settings)
 }
 
+/// Runs a subcommand of `identity`.
 pub(crate) fn identity(verb: Identity, settings: &Settings) -> Result<u8, Error> {
     match verb {
-        Identity::New { new, principal } => make(&new, principal.as_deref(), settings),
-        Identity::Passphrase => protect(settings),
+        Identity::New { new, principal } => create_identity(&new, principal.as_deref(), settings),
+        Identity::Passphrase => set_passphrase(settings),
         Identity::Show => {
             let key = session::identity(settings)?;
-            settings.output.one(&shown(&key))?;
+            settings.output.one(&identity_record(&key))?;
             Ok(DONE)
         }
     }
 }
 
-fn protect(settings: &Settings) -> Result<u8, Error> {
+fn set_passphrase(settings: &Settings) -> Result<u8, Error> {
     let key = session::identity(settings)?;
-    // Through a link, the key would stay where it is.
+    // Resolve symbolic links, because replacing a link would leave the key in the original file.
     let path = settings
         .identity
         .as_ref()
         .and_then(|path| path.canonicalize().ok())
         .filter(|path| path.is_file());
-    let path = path.ok_or_else(|| usage("the identity in use is no file").next("--identity FILE"))?;
+    let path = path.ok_or_else(|| usage("the identity in use is not a file").next("--identity FILE"))?;
     if settings
         .dev_folder
         .as_ref()
@@ -141,11 +144,11 @@ fn protect(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, Error> {
-    let mut key = Key::generate(&new.name, &mut rand::rng()).map_err(|bad| {
+fn create_identity(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, Error> {
+    let mut key = Key::generate(&new.name, &mut rand::rng()).map_err(|error| {
         Error::new(
             Code::BadPath,
-            format!("'{}': {bad}", symbolon_cli_common::output::printable(&new.name)),
+            format!("'{}': {error}", symbolon_cli_common::output::printable(&new.name)),
         )
     })?;
     if let Some(principal) = principal {
@@ -170,11 +173,11 @@ fn make(new: &New, principal: Option<&str>, settings: &Settings) -> Result<u8, E
         new.out.display(),
         Path::new(&public_path).display()
     ));
-    settings.output.one(&shown(&key))?;
+    settings.output.one(&identity_record(&key))?;
     Ok(DONE)
 }
 
-fn shown(key: &Key) -> Record {
+fn identity_record(key: &Key) -> Record {
     Record::new()
         .with("name", key.name())
         .with("principal", key.principal().to_string())

@@ -1,4 +1,4 @@
-//! `init`: the genesis roster of a new cluster, signed by every operator and by every node's token.
+//! `init`: creates the genesis roster of a new cluster, which every operator and every node's HSM token sign.
 
 use std::path::{Path, PathBuf};
 
@@ -83,10 +83,10 @@ enum Step {
     },
 }
 
-/// An entry that `symbolon-node prepare` writes.
+/// A node's entry file, which `symbolon-node prepare` writes.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct NodeEntry {
     index: u16,
     region: String,
     address: String,
@@ -94,18 +94,20 @@ struct Entry {
     sealing_key: String,
 }
 
+/// Runs `init` or one of its subcommands.
 pub(crate) fn init(init: Init, settings: &Settings) -> Result<u8, Error> {
     match init.step {
         None => propose(&init.propose, settings),
         Some(Step::Sign { roster, hash, save }) => sign(&roster, hash.as_deref(), save.as_deref(), settings),
         Some(Step::Check { roster }) => {
             let draft = load(&roster)?;
-            settings.output.one(&shown(&draft)?)?;
+            settings.output.one(&draft_record(&draft)?)?;
             Ok(DONE)
         }
     }
 }
 
+/// Writes an unsigned genesis roster.
 fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     let out = propose
         .out
@@ -133,17 +135,17 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
         .windows(2)
         .find(|pair| matches!(pair, [one, two] if one.index == two.index))
     {
-        return Err(usage(format!("two entries are of node {}", node.index)).next("give each node's file once"));
+        return Err(usage(format!("two entries are for node {}", node.index)).next("give each node's file once"));
     }
-    regions_differ(&nodes)?;
+    check_region_spellings(&nodes)?;
     // Nobody should sign a roster whose address clients would refuse.
     let hosts = nodes.iter().map(|node| node.address.as_str());
     Endpoint::parse(&address(hosts, &[0; 32])).map_err(|error| {
         Error::from(error).next("correct `address` in that node's configuration, and prepare it again")
     })?;
     let threshold = u32::try_from(nodes.len() / 2 + 1).map_err(|_| usage("too many nodes"))?;
-    let all = u32::try_from(operators.len()).map_err(|_| usage("too many operators"))?;
-    let needed = propose.signatures.unwrap_or(all);
+    let operator_count = u32::try_from(operators.len()).map_err(|_| usage("too many operators"))?;
+    let needed = propose.signatures.unwrap_or(operator_count);
     let body = v1::RosterBody {
         protocol: symbolon_wire::PROTOCOL,
         cluster: random_id(),
@@ -162,40 +164,40 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     };
     let draft = Draft::propose(&body)?;
     replace_file(out, &draft.encode(), Readers::All)?;
-    if all == 1 {
+    if operator_count == 1 {
         say(
             "warning: if the only operator loses the key, nobody can change policies or identities. That is enough to try it; \
              otherwise name one more --operator, and --signatures 1",
         );
-    } else if needed == all {
+    } else if needed == operator_count {
         say(
             "warning: every operator must sign: if one of them loses the key, nobody can change policies or identities; \
              name one more --operator, or fewer --signatures",
         );
     }
     say("every operator and every node must sign it: symbolon init sign, symbolon-node sign-genesis");
-    settings.output.one(&shown(&draft)?)?;
+    settings.output.one(&draft_record(&draft)?)?;
     Ok(DONE)
 }
 
-/// Refuses two spellings of one region, which would count as two independent regions.
-pub(super) fn regions_differ(nodes: &[v1::RosterNode]) -> Result<(), Error> {
-    let meant = |region: &str| {
+/// Rejects two spellings of one region, which would count as two independent regions.
+pub(super) fn check_region_spellings(nodes: &[v1::RosterNode]) -> Result<(), Error> {
+    let normalize = |region: &str| {
         region
             .to_lowercase()
             .replace(|letter: char| !letter.is_alphanumeric(), "")
     };
-    for (place, node) in nodes.iter().enumerate() {
-        let alike =
-            |other: &&v1::RosterNode| other.region != node.region && meant(&other.region) == meant(&node.region);
-        if let Some(other) = nodes.iter().take(place).find(alike) {
-            let (one, two) = (printable(&other.region), printable(&node.region));
-            return Err(usage(format!("the regions '{one}' and '{two}' seem to be one"))
+    for (position, node) in nodes.iter().enumerate() {
+        let is_variant =
+            |other: &&v1::RosterNode| other.region != node.region && normalize(&other.region) == normalize(&node.region);
+        if let Some(other) = nodes.iter().take(position).find(is_variant) {
+            let (first, second) = (printable(&other.region), printable(&node.region));
+            return Err(usage(format!("the regions '{first}' and '{second}' seem to be the same"))
                 .because(format!(
                     "node {} names the first, node {} the second",
                     other.index, node.index
                 ))
-                .next("write `region` alike in their node.toml, then run symbolon-node prepare again"));
+                .next("spell `region` identically in their node.toml, then run symbolon-node prepare again"));
         }
     }
     Ok(())
@@ -205,6 +207,7 @@ fn random_id() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; 16]>())
 }
 
+/// Reads an operator's roster entry from a public identity file.
 fn operator(path: &Path) -> Result<v1::Operator, Error> {
     let public = Public::load(path)?;
     Ok(v1::Operator {
@@ -217,14 +220,14 @@ fn operator(path: &Path) -> Result<v1::Operator, Error> {
 /// Reads the entry of a node.
 pub(super) fn node(path: &Path) -> Result<v1::RosterNode, Error> {
     let text = text::read(path)?;
-    let bad = |what: &str| {
-        local(format!("{} is not a node's entry: {what}", path.display())).next("symbolon-node prepare writes it")
+    let invalid = |reason: &str| {
+        local(format!("{} is not a node's entry: {reason}", path.display())).next("symbolon-node prepare writes it")
     };
-    let entry: Entry = toml::from_str(&text).map_err(|error| bad(error.message()))?;
+    let entry: NodeEntry = toml::from_str(&text).map_err(|error| invalid(error.message()))?;
     // Nodes and clients will connect to this address.
     Endpoint::parse(&address(std::iter::once(entry.address.as_str()), &[0; 32]))
-        .map_err(|why| bad(&format!("clients cannot use the address {:?}: {why}", entry.address)))?;
-    let decoded = |name: &str, text: &str| hex::decode(text).map_err(|_| bad(&format!("'{name}' is not hex")));
+        .map_err(|error| invalid(&format!("clients cannot use the address {:?}: {error}", entry.address)))?;
+    let decoded = |name: &str, text: &str| hex::decode(text).map_err(|_| invalid(&format!("'{name}' is not hex")));
     Ok(v1::RosterNode {
         index: u32::from(entry.index),
         identity_key: decoded("identity_key", &entry.identity_key)?.into(),
@@ -234,17 +237,18 @@ pub(super) fn node(path: &Path) -> Result<v1::RosterNode, Error> {
     })
 }
 
+/// Runs `init sign`.
 fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let mut draft = load(path)?;
     let identity = session::identity(settings)?;
-    draft.names(&identity)?;
+    draft.check_operator(&identity)?;
     let signing = Signing {
         hash: hex::encode(draft.hash()),
         what: "the roster of that hash",
         look: format!("symbolon init check {}", path.display()),
         named: format!("symbolon init sign {} --hash HASH", path.display()),
     };
-    agree::agreed(&signing, hash, settings, || settings.output.one(&shown(&draft)?))?;
+    agree::agreed(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
     draft.sign(&identity)?;
     replace_file(path, &draft.encode(), Readers::All)?;
     if let (Some(name), Some(identity)) = (save, &settings.identity) {
@@ -253,23 +257,26 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
         write_context(&settings.user_file, name, &address(hosts, draft.hash()), &identity)?;
         say(&format!("the context {name} is in {}", settings.user_file.display()));
     }
-    settings.output.one(&shown(&draft)?)?;
+    settings.output.one(&draft_record(&draft)?)?;
     Ok(DONE)
 }
 
+/// Reads a draft roster from a file.
 fn load(path: &Path) -> Result<Draft, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
     Draft::parse(bytes.into()).map_err(|error| error.because(path.display().to_string()))
 }
 
+/// Formats the cluster's address from its hosts and its genesis hash.
 fn address<'a>(hosts: impl Iterator<Item = &'a str>, genesis: &Hash) -> String {
     let hosts: Vec<&str> = hosts.collect();
     format!("symbolon://{}?genesis={}", hosts.join(","), hex::encode(genesis))
 }
 
-/// The roster's content, for those who sign it. The address comes last, and only once every signature is valid.
-fn shown(draft: &Draft) -> Result<Record, Error> {
+/// Returns the roster's content for its signers. The cluster's address comes last, and only once every signature is
+/// valid.
+fn draft_record(draft: &Draft) -> Result<Record, Error> {
     let body = draft.body();
     let nodes = body
         .nodes
@@ -325,8 +332,8 @@ mod tests {
             region: region.to_owned(),
             ..v1::RosterNode::default()
         };
-        regions_differ(&[node(1, "eu-west-1"), node(2, "eu-west-2"), node(3, "eu-west-1")]).unwrap();
-        let refused = regions_differ(&[node(1, "eu-west-1"), node(2, "us"), node(3, "EU West 1")]).unwrap_err();
-        assert!(refused.message.contains("'eu-west-1' and 'EU West 1'"), "{refused}");
+        check_region_spellings(&[node(1, "eu-west-1"), node(2, "eu-west-2"), node(3, "eu-west-1")]).unwrap();
+        let error = check_region_spellings(&[node(1, "eu-west-1"), node(2, "us"), node(3, "EU West 1")]).unwrap_err();
+        assert!(error.message.contains("'eu-west-1' and 'EU West 1'"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! `issuer add|list|remove`: the platforms whose tokens let jobs in.
+//! `issuer add|list|remove`: manages the OIDC issuers with whose tokens jobs can log in.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,41 +66,42 @@ pub(crate) struct Add {
     saving: Saving,
 }
 
-/// Nodes fetch the keys at once; a slow platform takes some seconds.
-const KEYS_LOOKS: usize = 30;
-const KEYS_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The number of polls for a new issuer's keys. Nodes fetch the keys immediately, but a slow issuer takes some seconds.
+const KEY_POLLS_MAX: usize = 30;
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The part of a discovery document that `kubectl` is asked for.
+/// The part of an OIDC discovery document that is read through `kubectl`.
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
 }
 
+/// Runs a subcommand of `issuer`.
 pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Issuer::Add(add) => self::add(add, settings).await,
         Issuer::List => {
             let client = connect(settings).await?;
-            let all = while_waiting("asking for the platforms", client.issuers())
+            let issuers = while_waiting("asking for the platforms", client.issuers())
                 .await?
                 .issuers;
-            let records: Vec<Record> = all.iter().map(|one| listed(&client, one)).collect();
+            let records: Vec<Record> = issuers.iter().map(|issuer| issuer_record(&client, issuer)).collect();
             settings.output.list(&records, "no platform is accepted")?;
             Ok(DONE)
         }
         Issuer::Remove { name, saving } => {
             let client = connect(settings).await?;
-            let found = find(&client, name).await?;
-            let told = (
+            let issuer = find(&client, name).await?;
+            let report = (
                 format!("{name} is removed: its tokens are refused"),
                 Record::new().with("name", name.as_str()),
                 "symbolon issuer list".to_owned(),
             );
-            let id = found.set.unwrap_or_default().id;
+            let id = issuer.set.unwrap_or_default().id;
             submit(
                 &client,
                 Payload::RemoveIssuer(v1::RemoveIssuer { id }),
-                told,
+                report,
                 saving,
                 settings,
             )
@@ -109,6 +110,7 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
     }
 }
 
+/// Runs `issuer add`.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let mut set = Platform::find(&add.platform)?.rules();
     if let Some(name) = &add.name {
@@ -134,8 +136,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         set.keys = read_keys(&std::fs::read(path).map_err(|error| file(path, &error))?)?;
     }
     if set.url.is_empty() {
-        let told = format!("each customer of {} has another issuer", add.platform);
-        return Err(usage(told).next("--url https://…   (`iss` in its tokens)"));
+        let message = format!("each customer of {} has another issuer", add.platform);
+        return Err(usage(message).next("--url https://…   (`iss` in its tokens)"));
     }
     let client = connect_for_long(settings).await?;
     let known = while_waiting("asking for the platforms", client.issuers())
@@ -143,19 +145,19 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         .issuers;
     let present = known
         .into_iter()
-        .find(|one| one.set.as_ref().is_some_and(|present| present.name == set.name));
+        .find(|issuer| issuer.set.as_ref().is_some_and(|present| present.name == set.name));
     (set.id, set.previous) = match present {
         Some(present) => (present.set.unwrap_or_default().id, present.revision),
         None => (Bytes::copy_from_slice(&rand::random::<[u8; 16]>()), 0),
     };
     let (name, fetched, saved) = (set.name.clone(), set.fetched, add.saving.is_saved());
-    let of_it = format!("Group::\"{name}:");
+    let group_prefix = format!("Group::\"{name}:");
     let policies = while_waiting("asking for the policies", client.policies()).await?;
-    let rights = match policies.sources.iter().any(|source| source.text.contains(&of_it)) {
+    let rights = match policies.sources.iter().any(|source| source.text.contains(&group_prefix)) {
         true => "policies say what they may read",
         false => "no policy gives them rights yet",
     };
-    let told = (
+    let report = (
         format!("tokens of {} are accepted, as '{name}'; {rights}", set.url),
         Record::new()
             .with("name", name.as_str())
@@ -164,62 +166,62 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
             .with("audiences", audiences(&client, &set)),
         format!("symbolon allow {name}:WHO --read PATH --expires 90d"),
     );
-    let done = submit(&client, Payload::SetIssuer(set), told, &add.saving, settings).await?;
+    let exit_code = submit(&client, Payload::SetIssuer(set), report, &add.saving, settings).await?;
     if fetched && !saved {
-        tell_keys(&client, &name).await?;
+        report_key_fetch(&client, &name).await?;
     }
-    Ok(done)
+    Ok(exit_code)
 }
 
-/// Says whether the nodes can fetch the platform's keys, and why not: otherwise every login would fail later.
-async fn tell_keys(client: &Client, name: &str) -> Result<(), Error> {
+/// Reports whether the nodes can fetch the issuer's keys, and why not. Without the keys, every login would fail later.
+async fn report_key_fetch(client: &Client, name: &str) -> Result<(), Error> {
     let roster = client.roster();
     let (nodes, needed) = (roster.nodes.len(), usize::from(roster.threshold));
-    let seen = async {
+    let polling = async {
         let mut faults = Vec::new();
-        for _ in 0..KEYS_LOOKS {
+        for _ in 0..KEY_POLLS_MAX {
             let trusted = find(client, name).await?.trusted.len();
             if trusted > 0 {
                 return Ok::<_, Error>(Ok(trusted));
             }
-            faults = faults_of(client, name).await;
-            // Too few are left.
+            faults = key_fetch_errors(client, name).await;
+            // Too few nodes remain that could still fetch the keys.
             if nodes - faults.len().min(nodes) < needed {
                 break;
             }
-            tokio::time::sleep(KEYS_LOOK_EVERY).await;
+            tokio::time::sleep(KEY_POLL_INTERVAL).await;
         }
         Ok(Err(faults))
     };
-    match while_waiting("waiting until the nodes have its keys", seen).await? {
+    match while_waiting("waiting until the nodes have its keys", polling).await? {
         Ok(count) => say(&format!("the nodes have its {}", counted(count, "key", "keys"))),
         Err(mut faults) => {
             faults.sort_unstable();
             faults.dedup();
-            let next = match faults.iter().any(|why| why.contains(" leads to ")) {
+            let next = match faults.iter().any(|fault| fault.contains(" leads to ")) {
                 true => "if that is right: the same command with --inner",
                 false => "the same command with --keys FILE brings the keys, where the nodes cannot fetch them",
             };
-            let why = match faults.is_empty() {
+            let reason = match faults.is_empty() {
                 true => "their logs say why".to_owned(),
                 false => faults.join("; "),
             };
             say(&format!(
-                "warning: the nodes have none of its keys, so its jobs cannot log in: {why}\n  next     {next}"
+                "warning: the nodes have none of its keys, so its jobs cannot log in: {reason}\n  next     {next}"
             ));
         }
     }
     Ok(())
 }
 
-/// Why nodes cannot fetch the keys of this platform, by node.
-async fn faults_of(client: &Client, name: &str) -> Vec<String> {
+/// Returns each node's reason why it cannot fetch the keys of this issuer.
+async fn key_fetch_errors(client: &Client, name: &str) -> Vec<String> {
     let answers = client.status().await.into_iter().filter_map(|(_, answer)| answer.ok());
     let faults = answers.filter_map(|status| status.platform_faults.into_iter().find(|fault| fault.name == name));
     faults.map(|fault| fault.why).collect()
 }
 
-/// The audience of each token that a job needs, where it cannot choose one itself.
+/// Returns the audience of each token that a job needs, if jobs of this issuer cannot choose the audience themselves.
 fn audiences(client: &Client, set: &v1::SetIssuer) -> Vec<String> {
     let roster = client.roster();
     let nodes = roster.nodes.iter().filter(|_| set.for_nodes);
@@ -228,33 +230,34 @@ fn audiences(client: &Client, set: &v1::SetIssuer) -> Vec<String> {
         .collect()
 }
 
+/// Parses an issuer's signing keys from a JWKS document.
 fn read_keys(json: &[u8]) -> Result<Vec<v1::IssuerKey>, Error> {
-    keys::read(json).map_err(|bad| local(bad.to_string()).next("it is what the issuer publishes as jwks_uri"))
+    keys::read(json).map_err(|error| local(error.to_string()).next("it is what the issuer publishes as jwks_uri"))
 }
 
-/// The platform with this name.
+/// Returns the issuer with this name.
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Error> {
-    let all = while_waiting("asking for the platforms", client.issuers())
+    let issuers = while_waiting("asking for the platforms", client.issuers())
         .await?
         .issuers;
-    let names: Vec<String> = all
+    let names: Vec<String> = issuers
         .iter()
-        .filter_map(|one| Some(one.set.as_ref()?.name.clone()))
+        .filter_map(|issuer| Some(issuer.set.as_ref()?.name.clone()))
         .collect();
-    let named = |one: &v1::Issuer| one.set.as_ref().is_some_and(|set| set.name == name);
-    all.into_iter().find(named).ok_or_else(|| {
+    let has_name = |issuer: &v1::Issuer| issuer.set.as_ref().is_some_and(|set| set.name == name);
+    issuers.into_iter().find(has_name).ok_or_else(|| {
         let shown = symbolon_cli_common::output::printable(name);
-        let told = usage(format!("no tokens of a platform '{shown}' are accepted"));
+        let error = usage(format!("no tokens of a platform '{shown}' are accepted"));
         match names.is_empty() {
-            true => told.next(format!("symbolon issuer add {shown}")),
-            false => told
-                .because(format!("accepted are {}", names.join(", ")))
+            true => error.next(format!("symbolon issuer add {shown}")),
+            false => error
+                .because(format!("the accepted issuers are {}", names.join(", ")))
                 .next("symbolon issuer add"),
         }
     })
 }
 
-fn listed(client: &Client, issuer: &v1::Issuer) -> Record {
+fn issuer_record(client: &Client, issuer: &v1::Issuer) -> Record {
     let set = issuer.set.clone().unwrap_or_default();
     let keys: Vec<String> = issuer
         .trusted

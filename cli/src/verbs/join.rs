@@ -1,4 +1,4 @@
-//! `agent invite` and `join`: a machine without a platform that identifies it comes in with an invitation, once.
+//! `agent invite` and `join`: a machine that has no identity provider joins the cluster with a single-use invitation.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
 use zeroize::Zeroizing;
 
-use super::agent::{check_group, submit, unnamed_groups};
+use super::agent::{check_group, submit, note_unused_groups};
 use super::command::Saving;
 
-/// Longest invitation, bytes.
+/// The maximum size of an invitation, in bytes.
 const INVITATION_BYTES_MAX: u64 = 16 * 1024;
 
 #[derive(Debug, Args)]
@@ -46,10 +46,11 @@ pub(crate) struct Invite {
     saving: Saving,
 }
 
+/// Runs `agent invite`.
 pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings) -> Result<u8, Error> {
     invite.groups.iter().try_for_each(|group| check_group(group))?;
-    unnamed_groups(client, &invite.groups).await?;
-    let made = Invitation::new(endpoint(settings)?, &invite.name, &mut rand::rng())?;
+    note_unused_groups(client, &invite.groups).await?;
+    let new_invitation = Invitation::new(endpoint(settings)?, &invite.name, &mut rand::rng())?;
     let expires_ms = invite.expires.ms()?;
     let until_ms = now_ms()?.saturating_add(ms(invite.within)).min(expires_ms);
     let register = v1::RegisterPrincipal {
@@ -60,44 +61,44 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
         groups: invite.groups.clone(),
         ..v1::RegisterPrincipal::default()
     };
-    let payload = invitation(client, &made, register, until_ms);
-    let told = (
+    let payload = invitation(client, &new_invitation, register, until_ms);
+    let report = (
         format!(
             "{} may join once, until {}; the invitation is below",
-            made.name(),
+            new_invitation.name(),
             show_ms(until_ms)
         ),
         Record::new()
-            .with("name", made.name())
-            .with("principal", made.principal().to_string())
+            .with("name", new_invitation.name())
+            .with("principal", new_invitation.principal().to_string())
             .with("joins_until", time(until_ms))
             .with("expires", time(expires_ms))
-            .with("invitation", made.to_text().as_str()),
+            .with("invitation", new_invitation.to_text().as_str()),
         "on the machine: symbolon join   (it asks for the invitation, or reads it from standard input)".to_owned(),
     );
     let saved = invite.saving.is_saved();
-    let done = submit(client, payload, told, &invite.saving, settings).await?;
+    let exit_code = submit(client, payload, report, &invite.saving, settings).await?;
     if saved {
-        say("the invitation, which counts once the command is submitted:");
-        write_all(&format!("{}\n", made.to_text().as_str()))?;
+        say("the invitation, which becomes valid once the command is submitted:");
+        write_all(&format!("{}\n", new_invitation.to_text().as_str()))?;
     }
-    Ok(done)
+    Ok(exit_code)
 }
 
-/// The command that makes an invitation count.
+/// Builds the command that registers an invitation with the cluster.
 pub(super) fn invitation(
     client: &Client,
-    made: &Invitation,
+    invitation: &Invitation,
     register: v1::RegisterPrincipal,
     until_ms: u64,
 ) -> Payload {
     Payload::Invite(v1::InvitePrincipal {
         until_ms,
         register: Some(v1::RegisterPrincipal {
-            id: Bytes::copy_from_slice(made.principal().bytes()),
+            id: Bytes::copy_from_slice(invitation.principal().bytes()),
             tenant: Bytes::copy_from_slice(client.roster().first_tenant.bytes()),
-            name: made.name().to_owned(),
-            keys: vec![Bytes::copy_from_slice(made.spki())],
+            name: invitation.name().to_owned(),
+            keys: vec![Bytes::copy_from_slice(invitation.spki())],
             ..register
         }),
     })
@@ -115,27 +116,28 @@ pub(crate) struct Join {
     out: Option<PathBuf>,
 }
 
-/// A machine that has joined.
+/// The result of joining a cluster.
 pub(super) struct Joined {
+    /// The path of the machine's identity file.
     pub(super) file: PathBuf,
-    /// Whether its context is the one in use.
-    is_chosen: bool,
+    /// Whether the machine's new context is the current context.
+    is_current_context: bool,
 }
 
-/// The name of its context.
+/// Returns the name of the context for an invited machine.
 fn context(invitation: &Invitation) -> &str {
     invitation.name().rsplit('/').next().unwrap_or_default()
 }
 
-pub(super) fn usual_file(invitation: &Invitation, settings: &Settings) -> PathBuf {
+pub(super) fn default_identity_file(invitation: &Invitation, settings: &Settings) -> PathBuf {
     settings
         .user_file
         .with_file_name(format!("{}.identity", context(invitation)))
 }
 
-/// Uses the invitation, and keeps the new identity in a file and in a context.
+/// Redeems the invitation, and saves the new identity in a file and in a context.
 pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings: &Settings) -> Result<Joined, Error> {
-    let out = out.map_or_else(|| usual_file(invitation, settings), Path::to_owned);
+    let out = out.map_or_else(|| default_identity_file(invitation, settings), Path::to_owned);
     let out = std::path::absolute(&out).map_err(|error| symbolon_cli_common::failure::file(&out, &error))?;
     // A machine may run this command at each boot.
     let is_own = Identity::load(&out).is_ok_and(|own| own.principal() == invitation.principal());
@@ -147,8 +149,8 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
         return Err(local(format!("{} exists already", out.display()))
             .next("remove it if its identity is not needed any more; an invitation works once"));
     }
-    if let Some(above) = out.parent() {
-        std::fs::create_dir_all(above).map_err(|error| symbolon_cli_common::failure::file(above, &error))?;
+    if let Some(parent) = out.parent() {
+        std::fs::create_dir_all(parent).map_err(|error| symbolon_cli_common::failure::file(parent, &error))?;
     }
     let options = Options {
         request_timeout: settings.timeout,
@@ -158,7 +160,7 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     let joining = invitation.join(options, |identity| Ok(identity.save(&out, Overwrite::Never)?));
     let joined = while_waiting("joining", joining).await;
     joined.inspect_err(|error| {
-        // The key is of no use, unless the cluster may have taken it.
+        // The key is useless, unless the cluster may have registered it.
         if error.code != Code::OutcomeUnknown {
             let _ = std::fs::remove_file(&out);
         }
@@ -166,7 +168,8 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     use_identity(invitation, out, settings)
 }
 
-/// Returns whether the cluster knows the key in this file. An earlier attempt may have ended before it arrived.
+/// Returns whether the cluster knows the key in this file. An earlier attempt may have been interrupted before the key
+/// arrived.
 async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -> Result<bool, Error> {
     let identity = std::sync::Arc::new(Identity::load(file)?);
     let options = Options {
@@ -190,10 +193,11 @@ fn use_identity(invitation: &Invitation, out: PathBuf, settings: &Settings) -> R
     let written = write_context(&settings.user_file, context(invitation), &address, &out)?;
     Ok(Joined {
         file: out,
-        is_chosen: written.chosen,
+        is_current_context: written.chosen,
     })
 }
 
+/// Runs `join`.
 pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
     let invitation = Invitation::parse(&read()?)?;
     let (joined, name) = (
@@ -203,7 +207,7 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
     say(&format!(
         "this machine is {} now\n  next     symbolon {}doctor",
         invitation.name(),
-        if joined.is_chosen {
+        if joined.is_current_context {
             String::new()
         } else {
             format!("--context {name} ")
@@ -218,7 +222,8 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
     Ok(DONE)
 }
 
-/// The invitation, from the terminal without an echo, or from standard input: other users see arguments.
+/// Reads the invitation from the terminal without echo, or from standard input. It is never an argument, because other
+/// users can see arguments.
 pub(super) fn read() -> Result<Zeroizing<String>, Error> {
     use std::io::IsTerminal as _;
     let failed = |error: std::io::Error| local(format!("the invitation cannot be read: {error}"));
@@ -232,7 +237,7 @@ pub(super) fn read() -> Result<Zeroizing<String>, Error> {
         .read_to_string(&mut text)
         .map_err(failed)?;
     match text.trim().is_empty() {
-        true => Err(usage("no invitation comes on standard input").next("symbolon agent invite makes one")),
+        true => Err(usage("standard input contains no invitation").next("symbolon agent invite makes one")),
         false => Ok(text),
     }
 }

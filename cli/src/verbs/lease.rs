@@ -98,41 +98,42 @@ fn verification() -> Result<Verification, Error> {
         symbolon_http::trusted_certificates(),
         symbolon_http::system_certificates(),
     );
-    let own: Vec<&[u8]> = trusted
+    let custom: Vec<&[u8]> = trusted
         .iter()
         .filter(|ca| !system.contains(ca))
         .map(AsRef::as_ref)
         .collect();
     Ok(Verification {
-        only_ca: !own.is_empty() && own.len() == trusted.len(),
-        ca: Some(to_pem(own.into_iter())?).filter(|pem| !pem.is_empty()),
+        only_ca: !custom.is_empty() && custom.len() == trusted.len(),
+        ca: Some(to_pem(custom.into_iter())?).filter(|pem| !pem.is_empty()),
     })
 }
 
-/// Returns the accounts whose rights the roles of this database lend.
+/// Returns the accounts whose permissions the lease roles of this database grant.
 pub(super) async fn lent_accounts(cluster: &Cluster, database: &str) -> Result<Vec<String>, Error> {
     let roles = roles(cluster, &path_of(database)).await?;
     Ok(roles.into_iter().map(|(_, role)| role.like).collect())
 }
 
+/// Runs a subcommand of `lease`.
 pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Error> {
     let cluster = Cluster::new(connect_for_long(settings).await?);
     match verb {
         Leases::Add(new) => add(&cluster, new).await,
         Leases::Roles => {
-            let shown = |(name, role): (RoleName, Role)| {
-                let gateways = role.gateways.iter().map(|one| format!("{} at {}", one.name, one.url));
+            let to_record = |(name, role): (RoleName, Role)| {
+                let gateways = role.gateways.iter().map(|gateway| format!("{} at {}", gateway.name, gateway.url));
                 Record::new()
                     .with("role", name.to_string())
                     .with("like", role.like)
-                    .with("for", span(role.for_s))
+                    .with("for", format_seconds(role.for_s))
                     .with("gateways", Vec::from_iter(gateways))
             };
             let roles = roles(&cluster, LEASES).await?;
             for warning in roles.iter().filter_map(|(name, role)| unverified_warning(name, role)) {
                 say(&format!("warning: {}", printable(&warning)));
             }
-            let all: Vec<Record> = roles.into_iter().map(shown).collect();
+            let all: Vec<Record> = roles.into_iter().map(to_record).collect();
             settings.output.list(&all, "no role yet: symbolon lease add")
         }
         Leases::Remove { role } => remove(&cluster, role).await,
@@ -142,6 +143,7 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
     Ok(DONE)
 }
 
+/// Runs `lease add`.
 async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     let (name, path, for_s) = (&new.role, new.role.path(), new.term.as_secs());
     if !(TERM_S_MIN..=TERM_S_MAX).contains(&for_s) {
@@ -151,7 +153,7 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     let gateways = find::<_, Gateways>(cluster, &path_of(&name.database))
         .await
         .map_err(failed)?;
-    let (_, Gateways { gateways, .. }) = gateways.ok_or_else(|| no_gateway(&name.database))?;
+    let (_, Gateways { gateways, .. }) = gateways.ok_or_else(|| no_gateway_error(&name.database))?;
     let address = match &new.address {
         Some(text) => record.address.at(text),
         None => Some(record.address.clone()),
@@ -176,22 +178,22 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     let mut users = readers(&cluster.client, &path).await?;
     users.retain(|(kind, _)| *kind != Some(PrincipalKind::Gateway));
     if !users.is_empty() {
-        let names: Vec<&str> = users.iter().take(20).map(|(_, told)| told.as_str()).collect();
+        let names: Vec<&str> = users.iter().take(20).map(|(_, description)| description.as_str()).collect();
         let more = if users.len() > names.len() {
             format!("\n  and more: symbolon access --path {path}")
         } else {
             String::new()
         };
-        say(&format!("these may use it at once:\n  {}{more}", names.join("\n  ")));
+        say(&format!("these can use it immediately:\n  {}{more}", names.join("\n  ")));
     }
     if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
         agree::to("Make it?")?;
     }
     records::write(cluster, &path, &role, None).await.map_err(failed)?;
     say(&format!(
-        "{name}: accounts with the rights of {}, for {} after each renewal",
+        "{name}: accounts with the permissions of {}, for {} after each renewal",
         new.like,
-        span(for_s)
+        format_seconds(for_s)
     ));
     if role.gateways.is_empty() {
         say("warning: no gateway serves it yet. On its machine: sudo symbolon gateway install");
@@ -200,6 +202,7 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     Ok(())
 }
 
+/// Tests a role with a trial account on the database, and returns warnings.
 async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
     let mut lender = Lender::log_in(&name.database, record, &record.address)
         .await
@@ -221,7 +224,7 @@ async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Databas
     lender.try_out(&new, &role.address).await.map_err(told)
 }
 
-fn no_gateway(database: &str) -> Error {
+fn no_gateway_error(database: &str) -> Error {
     Error::new(
         Code::NotFound,
         format!("no gateway has a database {}", printable(database)),
@@ -229,9 +232,9 @@ fn no_gateway(database: &str) -> Error {
     .next("symbolon database add NAME URL --gateway gw-1")
 }
 
-/// The roles below a folder.
+/// Returns the roles below a folder.
 async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
-    let mut all = Vec::new();
+    let mut roles = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {
         if let Some(name) = path
             .as_str()
@@ -239,7 +242,7 @@ async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>,
             .ok()
             .filter(|name| name.path() == path.as_str())
         {
-            all.extend(
+            roles.extend(
                 find(cluster, path.as_str())
                     .await
                     .map_err(failed)?
@@ -247,16 +250,17 @@ async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>,
             );
         }
     }
-    Ok(all)
+    Ok(roles)
 }
 
-fn no_role(role: &RoleName) -> Error {
+fn no_role_error(role: &RoleName) -> Error {
     Error::new(Code::NotFound, format!("there is no role {role}")).next("symbolon lease roles")
 }
 
+/// Removes a role, and revokes its leases.
 async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
     if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
-        return Err(no_role(role));
+        return Err(no_role_error(role));
     }
     cluster.client.destroy(&role.path(), &[]).await?;
     say(&format!("{role} is removed"));
@@ -264,19 +268,19 @@ async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
         && error.code != Code::NotFound
     {
         say(&format!(
-            "warning: its leases end only with their terms: {}",
+            "warning: its leases stay valid until their TTL expires: {}",
             printable(&error.in_one_line())
         ));
     }
     Ok(())
 }
 
-/// Before a database is forgotten: nobody would drop its last accounts afterwards.
-pub(super) async fn wind_up(cluster: &Cluster, name: &str, record: &Database) -> Result<(), Error> {
+/// Drops the remaining lease accounts of a database before it is removed, because nobody would drop them afterwards.
+pub(super) async fn drop_remaining_accounts(cluster: &Cluster, name: &str, record: &Database) -> Result<(), Error> {
     let path = path_of(name);
     match find::<_, Gateways>(cluster, &path).await.map_err(failed) {
         Ok(Some(_)) => {}
-        // The caller looks after rotations alone, or the secret there is about something else.
+        // The caller manages only rotations, or the secret at that path is unrelated.
         Err(error) if matches!(error.code, Code::Denied | Code::Local) => return Ok(()),
         nothing => return nothing.map(drop),
     }
@@ -301,14 +305,14 @@ pub(super) async fn wind_up(cluster: &Cluster, name: &str, record: &Database) ->
                 printable(&trouble.brief())
             ));
         }
-        done => done.map_err(told)?,
+        result => result.map_err(told)?,
     }
     cluster.client.destroy(&path, &[]).await.map(drop)
 }
 
-/// The leases of one database or of all, each with its database; and the last failure, after showing the others. With
-/// `as_last_seen`, a database that does not answer is no failure.
-async fn found(
+/// Returns the leases of one database or of all, each with its database, and the last failure. Earlier failures are
+/// printed. With `as_last_seen`, a database that does not answer is not a failure.
+async fn fetch_leases(
     client: &Client,
     database: Option<&str>,
     as_last_seen: bool,
@@ -332,10 +336,10 @@ async fn found(
     let (mut all, mut failures) = (Vec::new(), Vec::new());
     for (name, answer) in names.into_iter().zip(answers) {
         match answer {
-            Ok(operate::Listing { trouble: Some(why), .. }) if !as_last_seen => failures.push(
+            Ok(operate::Listing { trouble: Some(reason), .. }) if !as_last_seen => failures.push(
                 Error::new(Code::Local, format!("no lease of {name} can be ended now"))
-                    .because(why)
-                    .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove keep leases from going on"),
+                    .because(reason)
+                    .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove prevent renewals"),
             ),
             Ok(listing) => {
                 if let Some(why) = listing.trouble {
@@ -346,8 +350,8 @@ async fn found(
                 }
                 all.extend(listing.leases.into_iter().map(|lease| (name.clone(), lease)));
             }
-            // Removed records still show in their folder.
-            Err(error) if error.code == Code::NotFound => failures.extend(database.map(no_gateway)),
+            // Removed records are still listed in their folder.
+            Err(error) if error.code == Code::NotFound => failures.extend(database.map(no_gateway_error)),
             Err(error) => failures.push(error.because(format!("this is the database {name}"))),
         }
     }
@@ -357,17 +361,18 @@ async fn found(
     Ok((all, last))
 }
 
+/// Runs `lease list`.
 async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Settings) -> Result<(), Error> {
-    let (mut leases, whole) = found(client, database, true).await?;
+    let (mut leases, outcome) = fetch_leases(client, database, true).await?;
     leases.retain(|(_, lease)| all || lease.left_s > 0 || lease.sessions > 0 || lease.stuck.is_some());
-    let shown = |(database, lease): (String, Listed)| {
+    let to_record = |(database, lease): (String, Listed)| {
         let sessions = counted(lease.sessions, "session", "sessions");
         let state = match (&lease.stuck, lease.left_s, lease.sessions) {
-            (Some(why), 0, _) => format!("over, not dropped: {why}"),
-            (Some(why), ..) => format!("not shut out: {why}"),
+            (Some(reason), 0, _) => format!("over, not dropped: {reason}"),
+            (Some(reason), ..) => format!("not shut out: {reason}"),
             (None, 0, 0) => "over".to_owned(),
             (None, 0, _) => format!("over, {sessions}"),
-            (None, left_s, _) => format!("ends in {}, {sessions}", span(left_s)),
+            (None, left_s, _) => format!("ends in {}, {sessions}", format_seconds(left_s)),
         };
         let record = Record::new()
             .with("lease", lease.id)
@@ -382,57 +387,58 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
                 .with("sessions", lease.sessions),
         }
     };
-    if whole.is_ok() || !leases.is_empty() {
+    if outcome.is_ok() || !leases.is_empty() {
         settings
             .output
-            .list(&Vec::from_iter(leases.into_iter().map(shown)), "no program has a lease")?;
+            .list(&Vec::from_iter(leases.into_iter().map(to_record)), "no program has a lease")?;
     }
-    whole
+    outcome
 }
 
-async fn revoke(client: &Client, which: &str) -> Result<(), Error> {
-    let role = which.parse::<RoleName>().ok();
-    let (mut leases, mut whole) = found(client, role.as_ref().map(|role| role.database.as_str()), false).await?;
+/// Revokes the leases that `selector` names by lease id, account name or role.
+async fn revoke(client: &Client, selector: &str) -> Result<(), Error> {
+    let role = selector.parse::<RoleName>().ok();
+    let (mut leases, mut outcome) = fetch_leases(client, role.as_ref().map(|role| role.database.as_str()), false).await?;
     leases.retain(|(_, lease)| match &role {
         Some(role) => lease.role == role.role && lease.left_s > 0,
-        None => lease.id == which || lease.account == which,
+        None => lease.id == selector || lease.account == selector,
     });
     if leases.is_empty() {
-        whole?;
+        outcome?;
         let none = || {
-            Error::new(Code::NotFound, format!("there is no lease {}", printable(which))).next("symbolon lease list")
+            Error::new(Code::NotFound, format!("there is no lease {}", printable(selector))).next("symbolon lease list")
         };
         let role = role.ok_or_else(none)?;
-        // A mistyped role must not look like success. Not everybody who may revoke may look.
+        // A mistyped role must not look like success. Not everybody who may revoke leases may read the role.
         if client
             .metadata(&role.path())
             .await
             .is_err_and(|error| error.code == Code::NotFound)
         {
-            return Err(no_role(&role));
+            return Err(no_role_error(&role));
         }
         say(&format!("no program has a lease of {role}"));
         return Ok(());
     }
-    whole = Ok(());
+    outcome = Ok(());
     for (database, lease) in leases {
         match while_waiting("ending its sessions", operate::revoke(client, &database, &lease)).await {
             Ok(()) => say(&printable(&format!(
                 "lease {} of {} has ended, with its sessions",
                 lease.id, lease.holder
             ))),
-            // The others may still end.
+            // The other leases may still be revoked.
             Err(error) if error.code == Code::Local => {
-                whole = Err(error.because(format!("this is lease {}", lease.id)))
+                outcome = Err(error.because(format!("this is lease {}", lease.id)))
             }
             Err(error) => return Err(error),
         }
     }
-    whole
+    outcome
 }
 
-/// `45 s`, `12 min`, `3 h`.
-fn span(seconds: u64) -> String {
+/// Formats a duration as `45 s`, `12 min` or `3 h`.
+fn format_seconds(seconds: u64) -> String {
     match seconds {
         0..100 => format!("{seconds} s"),
         100..7_200 => format!("{} min", (seconds + 30) / 60),

@@ -1,4 +1,4 @@
-//! `list`: a folder, or everything below it.
+//! `list`: lists the entries of a folder, or all secrets below it.
 
 use std::collections::BTreeMap;
 
@@ -45,40 +45,41 @@ pub(crate) struct List {
     unproven: bool,
 }
 
-const NOTHING: &str = "nothing here that you may list";
+const EMPTY_MESSAGE: &str = "nothing here that you may list";
 
+/// Runs `list`.
 pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> {
     let folder = list.folder.trim_end_matches('/');
     if !folder.is_empty() {
         secret_path(folder)?;
     }
     if list.lost_fragments || list.unproven {
-        return fragments(settings, list.unproven).await;
+        return list_damaged_fragments(settings, list.unproven).await;
     }
     if list.recursive || list.since.is_some() {
         let client = connect_for_long(settings).await?;
-        let found = while_waiting("listing", client.secrets_below(folder)).await?;
-        let (records, nothing) = match list.since {
+        let paths = while_waiting("listing", client.secrets_below(folder)).await?;
+        let (records, empty_message) = match list.since {
             Some(since_ms) => {
                 // After an outage, log time lags behind for up to a minute.
                 let since_ms = since_ms.saturating_sub(ms(CLOCK_APART_FAIL));
-                let written = while_waiting("looking at each secret", written_since(&client, found, since_ms));
+                let written = while_waiting("looking at each secret", written_since(&client, paths, since_ms));
                 (written.await?, "nothing was written since then")
             }
             None => {
-                let records = found.iter().map(|path| Record::new().with("path", path.as_str()));
-                (records.collect(), NOTHING)
+                let records = paths.iter().map(|path| Record::new().with("path", path.as_str()));
+                (records.collect(), EMPTY_MESSAGE)
             }
         };
-        settings.output.list(&records, nothing)?;
+        settings.output.list(&records, empty_message)?;
         return Ok(DONE);
     }
     let client = connect(settings).await?;
     let (mut entries, mut after) = (Vec::new(), list.after.clone());
-    let mut left = list.limit;
+    let mut remaining = list.limit;
     let mut more = true;
-    while more && left > 0 {
-        let page = client.list(folder, &after, left.min(LIST_MAX));
+    while more && remaining > 0 {
+        let page = client.list(folder, &after, remaining.min(LIST_MAX));
         let page = while_waiting("listing", page).await?;
         let Some(last) = page.entries.last() else {
             more = false;
@@ -86,7 +87,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         };
         after.clone_from(&last.name);
         more = page.more;
-        left = left.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(u32::MAX));
+        remaining = remaining.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(u32::MAX));
         entries.extend(page.entries);
     }
     let records: Vec<Record> = entries
@@ -97,31 +98,31 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
                 .with("kind", if entry.folder { "folder" } else { "secret" })
         })
         .collect();
-    settings.output.list(&records, NOTHING)?;
+    settings.output.list(&records, EMPTY_MESSAGE)?;
     if more {
         say(&format!("there are more: --after {after}"));
     }
     Ok(DONE)
 }
 
-/// All versions that were written since then. The replicated state has them, so none of a secret that the caller may list
-/// is missing.
+/// Returns all versions that were written since `since_ms`. They come from the replicated state, so none is missing for
+/// a secret that the caller may list.
 async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Result<Vec<Record>, Error> {
-    let looked = iter(paths).map(|path| async move {
+    let lookups = iter(paths).map(|path| async move {
         match client.metadata(path.as_str()).await {
-            Ok(there) => Ok(Some((there, path))),
+            Ok(metadata) => Ok(Some((metadata, path))),
             Err(error) if error.code == Code::Denied => Ok(None),
             Err(error) => Err(error),
         }
     });
-    let looked: Vec<_> = looked.buffered(LOOKED_AT_ONCE).try_collect().await?;
-    let refused = looked.iter().filter(|found| found.is_none()).count();
-    if refused > 0 {
-        let secrets = counted(refused, "secret", "secrets");
+    let lookups: Vec<_> = lookups.buffered(LOOKED_AT_ONCE).try_collect().await?;
+    let denied = lookups.iter().filter(|lookup| lookup.is_none()).count();
+    if denied > 0 {
+        let secrets = counted(denied, "secret", "secrets");
         say(&format!("warning: {secrets} left out: you may not read their metadata"));
     }
-    let of_secret = |(there, path): &(symbolon_client::v1::MetadataReply, Path)| {
-        let written = there.versions.iter().filter(|version| version.created_ms >= since_ms);
+    let of_secret = |(metadata, path): &(symbolon_client::v1::MetadataReply, Path)| {
+        let written = metadata.versions.iter().filter(|version| version.created_ms >= since_ms);
         let record = |version: &symbolon_client::v1::VersionInfo| {
             Record::new()
                 .with("path", path.as_str())
@@ -131,11 +132,11 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
         };
         written.map(record).collect::<Vec<_>>()
     };
-    Ok(looked.iter().flatten().flat_map(of_secret).collect())
+    Ok(lookups.iter().flatten().flat_map(of_secret).collect())
 }
 
-/// The versions of which a node has lost its fragment, or has an unproven one.
-async fn fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
+/// Lists the versions for which a node has lost its fragment, or holds an unproven one.
+async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let asking = async {
         match unproven {
@@ -172,7 +173,7 @@ async fn fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
     }
     let roster = client.roster();
     let spare = roster.nodes.len() - usize::from(roster.threshold);
-    let gone = versions.values().filter(|nodes| nodes.len() > spare).count();
+    let unreadable = versions.values().filter(|nodes| nodes.len() > spare).count();
     let records: Vec<Record> = versions
         .into_iter()
         .map(|((path, version), nodes)| {
@@ -180,17 +181,17 @@ async fn fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
             record.with(if unproven { "unproven_on_nodes" } else { "lost_by_nodes" }, nodes)
         })
         .collect();
-    let nothing = match unproven {
+    let empty_message = match unproven {
         true => "each node can prove its fragments",
         false => "each node has its fragment of every version",
     };
-    settings.output.list(&records, nothing)?;
+    settings.output.list(&records, empty_message)?;
     if !records.is_empty() && !unproven {
         say("the other nodes repair these fragments automatically; symbolon status shows the progress");
-        if gone > 0 {
-            let values = counted(gone, "version", "versions");
+        if unreadable > 0 {
+            let values = counted(unreadable, "version", "versions");
             say(&format!(
-                "warning: too few nodes have their fragments of {values}, which can be read no more"
+                "warning: too few nodes have their fragments of {values}, which can no longer be read"
             ));
         }
     } else if !records.is_empty() {

@@ -1,4 +1,4 @@
-//! `metadata get`, `metadata set`: unencrypted texts of a secret, and the rules for writing it.
+//! `metadata get|set`: shows and changes a secret's unencrypted metadata and its write settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,20 +70,22 @@ pub(crate) struct Set {
     cas: Option<u64>,
 }
 
+/// Runs a subcommand of `metadata`.
 pub(crate) async fn metadata(metadata: &Metadata, settings: &Settings) -> Result<u8, Error> {
     match metadata {
-        Metadata::Get(one) => get(one, settings).await,
-        Metadata::Set(one) => set(one, settings).await,
+        Metadata::Get(args) => get(args, settings).await,
+        Metadata::Set(args) => set(args, settings).await,
     }
 }
 
+/// Runs `metadata get`.
 async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&get.path)?;
     let client = connect(settings).await?;
-    let found = while_waiting("reading", client.metadata(path.as_str())).await;
-    let found = found.map_err(|error| not_there(error, &path))?;
+    let reply = while_waiting("reading", client.metadata(path.as_str())).await;
+    let reply = reply.map_err(|error| with_list_hint(error, &path))?;
     if settings.output.for_people() {
-        let entries: Vec<Record> = found
+        let entries: Vec<Record> = reply
             .custom
             .iter()
             .map(|entry| {
@@ -93,16 +95,17 @@ async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
             })
             .collect();
         settings.output.list(&entries, "no entries")?;
-        say(&summary(&found));
+        say(&summary(&reply));
     } else {
-        settings.output.one(&whole(&path, &found))?;
+        settings.output.one(&metadata_record(&path, &reply))?;
     }
     Ok(DONE)
 }
 
-fn summary(found: &v1::MetadataReply) -> String {
-    let settings = found.settings.unwrap_or_default();
-    let kept = match settings.max_versions {
+/// Describes a secret's metadata version and settings in one line.
+fn summary(reply: &v1::MetadataReply) -> String {
+    let settings = reply.settings.unwrap_or_default();
+    let retention = match settings.max_versions {
         0 => format!("the latest {VERSIONS_MAX} versions are kept, the most there can be"),
         1 => "the latest version is kept".to_owned(),
         count => format!("the latest {count} versions are kept"),
@@ -111,44 +114,46 @@ fn summary(found: &v1::MetadataReply) -> String {
         true => "writes must say which version they follow (put --cas)",
         false => "writes need not say which version they follow",
     };
-    format!("metadata version {}; {kept}; {cas}", found.metadata_version)
+    format!("metadata version {}; {retention}; {cas}", reply.metadata_version)
 }
 
-fn whole(path: &Path, found: &v1::MetadataReply) -> Record {
-    let settings = found.settings.unwrap_or_default();
-    let entries: Map<String, Value> = found
+fn metadata_record(path: &Path, reply: &v1::MetadataReply) -> Record {
+    let settings = reply.settings.unwrap_or_default();
+    let entries: Map<String, Value> = reply
         .custom
         .iter()
         .map(|entry| (entry.key.clone(), Value::from(entry.text.as_str())))
         .collect();
     Record::new()
         .with("path", path.to_string())
-        .with("metadata_version", found.metadata_version)
+        .with("metadata_version", reply.metadata_version)
         .with("max_versions", settings.max_versions)
         .with("cas_required", settings.cas_required)
         .with("entries", Value::Object(entries))
 }
 
+/// Runs `metadata set`.
 async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&set.path)?;
     let change = change(set)?;
     let client = connect(settings).await?;
-    let done = while_waiting("writing", client.set_metadata(path.as_str(), &change)).await;
-    let done = done.map_err(|error| match error.code {
+    let result = while_waiting("writing", client.set_metadata(path.as_str(), &change)).await;
+    let result = result.map_err(|error| match error.code {
         Code::Conflict => error.next(format!("symbolon metadata get {path}, then choose --cas again")),
         // Here this code means an invalid change, not a client and a node of different versions.
         Code::Malformed if error.next.is_none() => error.next("symbolon metadata set --help"),
-        _ => not_there(error, &path),
+        _ => with_list_hint(error, &path),
     })?;
     settings.output.one(
         &Record::new()
             .with("path", path.to_string())
-            .with("metadata_version", done.version)
-            .with("log_index", done.index),
+            .with("metadata_version", result.version)
+            .with("log_index", result.index),
     )?;
     Ok(DONE)
 }
 
+/// Builds the metadata change from the arguments. Fails if they contradict each other.
 fn change(set: &Set) -> Result<MetadataChange, Error> {
     let mut entries = BTreeMap::new();
     for entry in &set.entries {
@@ -173,7 +178,8 @@ fn change(set: &Set) -> Result<MetadataChange, Error> {
     })
 }
 
-fn not_there(error: Error, path: &Path) -> Error {
+/// Suggests listing the secret's folder if the error is that the secret does not exist.
+fn with_list_hint(error: Error, path: &Path) -> Error {
     match error.code {
         Code::NotFound => error.next(list_beside(path)),
         _ => error,
@@ -214,7 +220,7 @@ mod tests {
 
     #[test]
     fn settings_are_told_in_words() {
-        let found = v1::MetadataReply {
+        let reply = v1::MetadataReply {
             metadata_version: 2,
             settings: Some(v1::SecretSettings {
                 max_versions: 5,
@@ -222,7 +228,7 @@ mod tests {
             }),
             ..v1::MetadataReply::default()
         };
-        assert!(summary(&found).contains("latest 5 versions") && summary(&found).contains("--cas"));
+        assert!(summary(&reply).contains("latest 5 versions") && summary(&reply).contains("--cas"));
         assert!(summary(&v1::MetadataReply::default()).contains("latest 1024 versions"));
     }
 }

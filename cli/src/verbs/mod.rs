@@ -1,4 +1,4 @@
-//! The verbs, one module each.
+//! The subcommands ("verbs") of the CLI, one module each.
 
 pub(crate) mod access;
 pub(crate) mod agent;
@@ -54,7 +54,8 @@ use crate::args::{Arguments, Verb};
 use crate::unknown_key::explain_unknown_key;
 use symbolon_cli_common::error_advice::advice;
 
-/// Verbs that need neither settings nor cluster, so that a broken configuration file cannot stop them.
+/// Runs the verbs that need neither settings nor a cluster, so that a broken configuration file cannot stop them.
+/// Returns `None` for other verbs.
 pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Result<Option<u8>, Error> {
     match verb {
         Verb::Explain(explain) => docs::explain(explain, &global.output(variables)?).map(Some),
@@ -66,10 +67,10 @@ pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Re
 
 /// Runs all other verbs.
 pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
-    // Who joins has no identity yet.
+    // A machine that is joining has no identity yet.
     let joins = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
-    let done = online(verb, &settings).await;
-    done.map_err(|error| command::keep_unknown(error, &settings))
+    let result = online(verb, &settings).await;
+    result.map_err(|error| command::save_if_outcome_unknown(error, &settings))
         .map_err(|error| {
             if joins {
                 error
@@ -77,11 +78,11 @@ pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
                 explain_unknown_key(error, &settings)
             }
         })
-        .map_err(advised)
+        .map_err(with_default_advice)
 }
 
-/// An error without a next step gets its code's default.
-fn advised(error: Error) -> Error {
+/// Adds the default next step of its code to an error that has none.
+fn with_default_advice(error: Error) -> Error {
     match error.code {
         // The messages of these errors say everything already.
         Code::Local | Code::Usage => error,
@@ -90,6 +91,7 @@ fn advised(error: Error) -> Error {
     }
 }
 
+/// Dispatches a verb that needs the settings to its module.
 async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Verb::Dev(dev) => dev::dev(&dev, settings).await,
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn an_error_without_a_next_step_gets_that_of_its_code() {
-        let next = |error: Error| advised(error).next.clone();
+        let next = |error: Error| with_default_advice(error).next.clone();
         let exists = next(Error::new(Code::Exists, "this principal id exists or has existed"));
         assert!(exists.is_some_and(|next| next.contains("never reused")));
         assert_eq!(

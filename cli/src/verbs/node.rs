@@ -1,4 +1,4 @@
-//! `node`: puts new nodes in the places of lost ones, and tells everybody where nodes have moved to.
+//! `node`: replaces lost nodes with new ones, and records the new addresses of nodes that have moved.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,13 +18,13 @@ use symbolon_wire::roster::{Node as Member, Roster};
 use symbolon_wire::{Code, Message, v1};
 
 use super::command::fingerprints;
-use super::node_checks::{self, CORRECT_ADDRESS, ready};
+use super::node_checks::{self, CORRECT_ADDRESS_HINT, check_feature_level};
 use super::status::Answer;
 use super::{audit_saved, init, unseal_keys};
 use crate::genesis::Draft;
 
-/// How often the nodes are asked how far they are.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The interval at which the nodes are polled for their progress.
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -82,6 +82,7 @@ pub(crate) struct Signed {
     yes: bool,
 }
 
+/// Runs a subcommand of `node`.
 pub(crate) async fn node(verb: &Node, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Node::Replace(replace) => self::replace(replace, settings).await,
@@ -91,8 +92,9 @@ pub(crate) async fn node(verb: &Node, settings: &Settings) -> Result<u8, Error> 
     }
 }
 
-async fn replace(asked: &Replace, settings: &Settings) -> Result<u8, Error> {
-    let (leaving, entries) = parse(&asked.what)?;
+/// Runs `node replace`.
+async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
+    let (leaving, entries) = parse(&args.what)?;
     let client = connect_for_long(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
     let roster = client.roster().clone();
@@ -104,72 +106,72 @@ async fn replace(asked: &Replace, settings: &Settings) -> Result<u8, Error> {
                 .any(|known| known.identity.spki()[..] == entry.identity_key[..])
         });
         return match file {
-            // The same command again: it is done, or goes on.
-            Some(_) => follow(&client, roster.version, settings).await,
+            // The command was repeated: the change is complete or still in progress.
+            Some(_) => wait_for_roster(&client, roster.version, settings).await,
             None => Err(usage(format!("the cluster has no node {node}")).next("symbolon status")),
         };
     }
     if entries.is_empty() {
-        return guide(&client, &answers, &leaving);
+        return print_setup_instructions(&client, &answers, &leaving);
     }
     if entries.len() != leaving.len() {
-        let told = format!(
-            "{} nodes leave, and {} come: both must be as many",
+        let message = format!(
+            "{} nodes leave and {} join, but the numbers must be equal",
             leaving.len(),
             entries.len()
         );
-        return Err(usage(told).next("symbolon node replace --help"));
+        return Err(usage(message).next("symbolon node replace --help"));
     }
-    ready(&answers, &leaving)?;
+    check_feature_level(&answers, &leaving)?;
     let waiting = while_waiting("asking for the next roster", client.successor()).await?;
     let staying = roster.nodes.iter().filter(|node| !leaving.contains(&node.index));
     let nodes: Vec<v1::RosterNode> = staying.map(Member::to_message).chain(entries).collect();
-    if let Some(next) = waiting.filter(|next| is_of(next, &nodes)) {
-        return follow(&client, next.version, settings).await;
+    if let Some(next) = waiting.filter(|next| has_same_nodes(next, &nodes)) {
+        return wait_for_roster(&client, next.version, settings).await;
     }
-    init::regions_differ(&nodes)?;
-    propose(&client, nodes, &asked.signed, (&answers, "Replace?"), settings).await
+    init::check_region_spellings(&nodes)?;
+    propose(&client, nodes, &args.signed, (&answers, "Replace?"), settings).await
 }
 
-/// Has the operator sign a roster with these nodes, and submits it or saves it for others.
+/// Asks the operator to sign a roster with these nodes, and submits it or saves it for the other operators.
 async fn propose(
     client: &Client,
     nodes: Vec<v1::RosterNode>,
-    asked: &Signed,
+    args: &Signed,
     (answers, question): (&[Answer], &str),
     settings: &Settings,
 ) -> Result<u8, Error> {
     let warnings = node_checks::check(client, answers, &nodes).await?;
     let step = while_waiting("asking for the operators", client.draft_successor(nodes)).await?;
-    let mut change = Change::of(step)?;
+    let mut change = RosterChange::of(step)?;
     let identity = identity(settings)?;
-    change.draft.names(&identity)?;
-    say(&change.told(client.roster()).join("\n"));
+    change.draft.check_operator(&identity)?;
+    say(&change.describe(client.roster()).join("\n"));
     for warning in warnings {
         say(&format!("warning: {warning}"));
     }
     let needed = change.draft.body().operators_needed;
-    if needed > 1 && asked.save.is_none() {
-        let told = format!("this change needs {needed} operators' signatures");
-        return Err(Error::new(Code::TooFewSignatures, told)
+    if needed > 1 && args.save.is_none() {
+        let message = format!("this change needs {needed} operators' signatures");
+        return Err(Error::new(Code::TooFewSignatures, message)
             .next("give --save FILE, then the others run symbolon node sign FILE"));
     }
-    if !asked.yes {
+    if !args.yes {
         agree::to(&format!("Reads and writes pause for about 2 s. {question}"))?;
     }
     change.draft.sign(&identity)?;
-    match &asked.save {
+    match &args.save {
         Some(path) => change.save(path),
         None => submit(client, &change, settings).await,
     }
 }
 
-/// Brings the roster up to the addresses in the nodes' own configuration.
-async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
+/// Updates the roster with the addresses in the nodes' own configurations.
+async fn move_nodes(args: &Signed, settings: &Settings) -> Result<u8, Error> {
     let client = connect_for_long(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
     let roster = client.roster().clone();
-    ready(&answers, &BTreeSet::new())?;
+    check_feature_level(&answers, &BTreeSet::new())?;
     let mut nodes: Vec<v1::RosterNode> = roster.nodes.iter().map(Member::to_message).collect();
     let mut moved = 0;
     for entry in &mut nodes {
@@ -179,8 +181,8 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
             return Err(usage(message).next("symbolon ceremony unseal, then this command again"));
         }
         let Some((_, Ok(status))) = answer else {
-            let told = format!("node {} gives no answer, and every node must sign", entry.index);
-            return Err(usage(told).next(
+            let message = format!("node {} gives no answer, and every node must sign", entry.index);
+            return Err(usage(message).next(
                 "start it; if it runs at a new address, add that to --endpoint; if it is lost: symbolon node replace NODE",
             ));
         };
@@ -191,10 +193,10 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
         moved += 1;
     }
     let elsewhere = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let elsewhere: BTreeSet<u32> = elsewhere.flat_map(|status| &status.moved).map(|one| one.node).collect();
+    let elsewhere: BTreeSet<u32> = elsewhere.flat_map(|status| &status.moved).map(|moved_node| moved_node.node).collect();
     if let Some(node) = elsewhere.first().filter(|_| moved == 0) {
-        let told = format!("node {node} has moved, and its configuration still names its old address");
-        return Err(usage(told).next(CORRECT_ADDRESS));
+        let message = format!("node {node} has moved, and its configuration still names its old address");
+        return Err(usage(message).next(CORRECT_ADDRESS_HINT));
     }
     if moved == 0 {
         say("every node is where the others look for it");
@@ -203,18 +205,18 @@ async fn move_nodes(asked: &Signed, settings: &Settings) -> Result<u8, Error> {
     let waiting = while_waiting("asking for the next roster", client.successor()).await?;
     let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
     match waiting.filter(same) {
-        Some(next) => follow(&client, next.version, settings).await,
-        None => propose(&client, nodes, asked, (&answers, "Move?"), settings).await,
+        Some(next) => wait_for_roster(&client, next.version, settings).await,
+        None => propose(&client, nodes, args, (&answers, "Move?"), settings).await,
     }
 }
 
-/// Tells lost nodes and the entries of new ones apart.
-fn parse(what: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
+/// Splits the arguments into the numbers of the lost nodes and the entries of the new nodes.
+fn parse(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
     let (mut leaving, mut entries) = (BTreeSet::new(), Vec::new());
-    for one in what {
-        match one.parse() {
+    for argument in arguments {
+        match argument.parse() {
             Ok(node) => drop(leaving.insert(node)),
-            Err(_) => entries.push(init::node(Path::new(one))?),
+            Err(_) => entries.push(init::node(Path::new(argument))?),
         }
     }
     match leaving.is_empty() {
@@ -223,8 +225,8 @@ fn parse(what: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error>
     }
 }
 
-/// Says how the new machines are set up.
-fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<u8, Error> {
+/// Prints the instructions for setting up the new machines.
+fn print_setup_instructions(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<u8, Error> {
     let (first, roster) = (client.free_index(), client.roster());
     let unseal = match answers
         .iter()
@@ -234,12 +236,12 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
         false => "",
     };
     let mut files = Vec::new();
-    let mut told =
+    let mut lines =
         vec!["With its token and any backup, a node needs no other: symbolon-node restore. Without:".to_owned()];
     for (node, lost) in (first..).zip(leaving) {
         let region = roster.node(*lost).map_or("REGION", |lost| lost.region.as_str());
         files.push(format!("node-{node}.toml"));
-        told.push(format!(
+        lines.push(format!(
             "on the new machine, as root, with the package symbolon:\n  \
              symbolon-node setup --node {node} --region {} --address HOST:7601 --cluster '{}' > node-{node}.toml\n  \
              {unseal}systemctl enable --now --no-block symbolon-node",
@@ -248,30 +250,31 @@ fn guide(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result
         ));
     }
     let lost: Vec<String> = leaving.iter().map(u16::to_string).collect();
-    told.push(format!(
+    lines.push(format!(
         "then here: symbolon node replace {} {}",
         lost.join(" "),
         files.join(" ")
     ));
-    say(&told.join("\n"));
+    say(&lines.join("\n"));
     Ok(DONE)
 }
 
-/// Whether a roster has these nodes.
-fn is_of(next: &Roster, nodes: &[v1::RosterNode]) -> bool {
+/// Returns whether a roster consists of exactly these nodes.
+fn has_same_nodes(next: &Roster, nodes: &[v1::RosterNode]) -> bool {
     let keys = |nodes: Vec<v1::RosterNode>| -> BTreeSet<Vec<u8>> {
         nodes.into_iter().map(|node| node.identity_key.to_vec()).collect()
     };
     keys(next.nodes.iter().map(Member::to_message).collect()) == keys(nodes.to_vec())
 }
 
-/// The next roster while operators sign it.
-struct Change {
+/// A proposed next roster, while operators are signing it.
+struct RosterChange {
     changes: Vec<v1::Command>,
     draft: Draft,
 }
 
-impl Change {
+impl RosterChange {
+    /// Creates the change from its protobuf message.
     fn of(step: v1::RosterStep) -> Result<Self, Error> {
         let roster = step.roster.unwrap_or_default();
         Ok(Self {
@@ -280,8 +283,9 @@ impl Change {
         })
     }
 
+    /// Returns the change as its protobuf message.
     fn step(&self) -> Result<v1::RosterStep, Error> {
-        let roster = v1::Roster::decode(self.draft.encode()).map_err(|bad| local(bad.to_string()))?;
+        let roster = v1::Roster::decode(self.draft.encode()).map_err(|error| local(error.to_string()))?;
         Ok(v1::RosterStep {
             changes: self.changes.clone(),
             roster: Some(roster),
@@ -292,20 +296,20 @@ impl Change {
         self.draft.hash()
     }
 
-    /// Which nodes leave, come and move.
-    fn told(&self, now: &Roster) -> Vec<String> {
+    /// Describes which nodes leave, join and move, one item for each node.
+    fn describe(&self, now: &Roster) -> Vec<String> {
         let next = &self.draft.body().nodes;
-        let stays = |node: &Member| next.iter().any(|one| one.index == u32::from(node.index));
-        let out = now.nodes.iter().filter(|node| !stays(node));
-        let out = out.map(|node| {
+        let stays = |node: &Member| next.iter().any(|entry| entry.index == u32::from(node.index));
+        let leaving = now.nodes.iter().filter(|node| !stays(node));
+        let leaving = leaving.map(|node| {
             format!(
                 "  out  node {}  {}  never counts again, even if it returns",
                 node.index,
                 printable(&node.region)
             )
         });
-        let known = |node: &v1::RosterNode| now.nodes.iter().find(|one| u32::from(one.index) == node.index);
-        let come = next.iter().filter(|node| known(node).is_none()).map(|node| {
+        let known = |node: &v1::RosterNode| now.nodes.iter().find(|member| u32::from(member.index) == node.index);
+        let joining = next.iter().filter(|node| known(node).is_none()).map(|node| {
             let identity = fingerprints([&node.identity_key]).concat();
             let sealing = hex::encode(sha256(&node.sealing_key));
             format!(
@@ -317,7 +321,7 @@ impl Change {
         });
         let moves = next.iter().filter_map(|node| {
             let from = &known(node)?.address;
-            let told = || {
+            let describe_move = || {
                 format!(
                     "  move node {}  {} → {}",
                     node.index,
@@ -325,11 +329,12 @@ impl Change {
                     printable(&node.address)
                 )
             };
-            (*from != node.address).then(told)
+            (*from != node.address).then(describe_move)
         });
-        out.chain(come).chain(moves).collect()
+        leaving.chain(joining).chain(moves).collect()
     }
 
+    /// Saves the change to a file for other operators to sign.
     fn save(&self, path: &Path) -> Result<u8, Error> {
         replace_file(path, &self.step()?.encode_to_vec(), Readers::All)?;
         let missing = self.missing();
@@ -340,7 +345,7 @@ impl Change {
         Ok(DONE)
     }
 
-    /// How many operators must still sign.
+    /// Returns the number of operators who must still sign.
     fn missing(&self) -> u32 {
         let operators = self.draft.body().operators.len();
         let nodes = self.draft.body().nodes.len();
@@ -351,21 +356,22 @@ impl Change {
     }
 }
 
+/// Runs `node sign`.
 async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
     let step = v1::RosterStep::decode(bytes.as_slice()).map_err(|_| {
-        usage(format!("{} is no change of nodes", path.display())).next("symbolon node replace --save writes it")
+        usage(format!("{} does not contain a change of nodes", path.display())).next("symbolon node replace --save writes it")
     })?;
-    let mut change = Change::of(step).map_err(|error| error.because(path.display().to_string()))?;
+    let mut change = RosterChange::of(step).map_err(|error| error.because(path.display().to_string()))?;
     let identity: std::sync::Arc<Identity> = identity(settings)?;
-    change.draft.names(&identity)?;
+    change.draft.check_operator(&identity)?;
     let client = connect_for_long(settings).await?;
     let next = change.draft.body();
     if next.version <= client.roster().version {
         let is_in_force = *change.hash() == client.roster().hash;
         if is_in_force {
-            return follow(&client, next.version, settings).await;
+            return wait_for_roster(&client, next.version, settings).await;
         }
         let message = format!("the cluster's nodes have changed since {} was made", path.display());
         return Err(
@@ -382,7 +388,7 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     };
     say(&format!(
         "{}\n  hash {}",
-        change.told(client.roster()).join("\n"),
+        change.describe(client.roster()).join("\n"),
         signing.hash
     ));
     for warning in warnings {
@@ -396,7 +402,8 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     submit(&client, &change, settings).await
 }
 
-async fn submit(client: &Client, change: &Change, settings: &Settings) -> Result<u8, Error> {
+/// Saves the audit logs of the leaving nodes, submits the change, and waits until it is complete.
+async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> Result<u8, Error> {
     let leaving = node_checks::leaving(client, &change.draft.body().nodes);
     if !leaving.is_empty() {
         let answers = while_waiting("asking every node", client.status()).await;
@@ -410,19 +417,19 @@ async fn submit(client: &Client, change: &Change, settings: &Settings) -> Result
         }
     }
     while_waiting("submitting", client.propose_successor(change.step()?)).await?;
-    follow(client, change.draft.body().version, settings).await
+    wait_for_roster(client, change.draft.body().version, settings).await
 }
 
-/// Waits until a roster is in force and its nodes have their fragments, and says how far they are.
-async fn follow(client: &Client, version: u64, settings: &Settings) -> Result<u8, Error> {
+/// Waits until a roster is active and its nodes have their fragments, and reports the progress.
+async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> Result<u8, Error> {
     let steps = Steps::new("Ctrl-C stops only this display; the change continues");
     let answers = loop {
         let answers = client.status().await;
-        match far(&answers, version) {
+        match describe_progress(&answers, version) {
             None => break answers,
-            Some(told) => steps.tell(&told),
+            Some(progress) => steps.tell(&progress),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
     };
     steps.end();
     let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -449,8 +456,8 @@ async fn follow(client: &Client, version: u64, settings: &Settings) -> Result<u8
     Ok(DONE)
 }
 
-/// How far the change is; `None` once it is done.
-fn far(answers: &[Answer], version: u64) -> Option<String> {
+/// Describes the progress of the change. Returns `None` once it is complete.
+fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
     let known: Vec<(u16, &v1::StatusReply)> = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
@@ -471,12 +478,12 @@ fn far(answers: &[Answer], version: u64) -> Option<String> {
             ),
         });
     }
-    let all = known.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
-    let late = answers.iter().filter_map(|(node, answer)| match answer {
+    let total = known.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
+    let pending = answers.iter().filter_map(|(node, answer)| match answer {
         Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} counts its fragments")),
-        // Values may be written meanwhile. A node that has just begun has not counted yet.
+        // Values may be written in the meantime. A node that has just started has not counted its fragments yet.
         Ok(status)
-            if status.state == "serving" && status.fragments_missing == 0 && (status.fragments > 0 || all == 0) =>
+            if status.state == "serving" && status.fragments_missing == 0 && (status.fragments > 0 || total == 0) =>
         {
             None
         }
@@ -485,12 +492,12 @@ fn far(answers: &[Answer], version: u64) -> Option<String> {
             Some(format!(
                 "node {node} has {} of {} fragments",
                 grouped(held),
-                grouped(all)
+                grouped(total)
             ))
         }
         Ok(status) => Some(format!("node {node} is {}", status.state)),
         Err(_) => Some(format!("node {node} gives no answer yet")),
     });
-    let late: Vec<String> = late.collect();
-    (!late.is_empty()).then(|| format!("roster {version} is in force; {}", late.join(", ")))
+    let pending: Vec<String> = pending.collect();
+    (!pending.is_empty()).then(|| format!("roster {version} is in force; {}", pending.join(", ")))
 }

@@ -1,4 +1,5 @@
-//! What must hold before operators sign a change of nodes. Each signer checks again, because a signed file can be days old.
+//! Checks that must pass before operators sign a change of nodes. Each signer checks again, because a signed file can
+//! be days old.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +12,19 @@ use symbolon_wire::{Code, v1};
 use super::status::{Answer, lost};
 
 /// The feature level from which nodes can be replaced.
-const REPLACED_SINCE: u32 = 8;
+const NODE_REPLACEMENT_LEVEL: u32 = 8;
 
 /// Checks a change to the nodes `next` against the cluster as it is now. Returns warnings.
 pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::RosterNode]) -> Result<Vec<String>, Error> {
     let roster = client.roster();
     let leaving = leaving(client, next);
-    enough_remain(answers, &leaving, roster.threshold.into())?;
+    check_enough_remain(answers, &leaving, roster.threshold.into())?;
     let mut warnings = risks(answers, &leaving);
     for entry in next {
         let known = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
         match known {
             Some(node) if node.address == entry.address => {}
-            Some(node) => is_at_new_address(client, node.index, &entry.address).await?,
+            Some(node) => check_new_address(client, node.index, &entry.address).await?,
             None => warnings.extend(try_new_node(client, entry, &leaving).await?),
         }
     }
@@ -42,7 +43,7 @@ pub(super) fn leaving(client: &Client, next: &[v1::RosterNode]) -> BTreeSet<u16>
 }
 
 /// Refuses to remove a working node while the staying nodes may depend on it.
-fn enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
+fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
     let (leaving, staying): (Vec<&Answer>, Vec<&Answer>) = answers.iter().partition(|(node, _)| leaving.contains(node));
     let Some((working, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {
         return Ok(());
@@ -79,22 +80,22 @@ fn enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) 
 }
 
 /// Fails unless a node that moves answers at its new address, where programs will look for it.
-async fn is_at_new_address(client: &Client, node: u16, address: &str) -> Result<(), Error> {
-    let found = while_waiting("trying the new addresses", client.reaches(node, address)).await;
-    found.map_err(|error| {
+async fn check_new_address(client: &Client, node: u16, address: &str) -> Result<(), Error> {
+    let result = while_waiting("trying the new addresses", client.reaches(node, address)).await;
+    result.map_err(|error| {
         let message = format!(
             "node {node} says that it is at {}, and is not found there",
             printable(address)
         );
-        usage(message).because(error.in_one_line()).next(CORRECT_ADDRESS)
+        usage(message).because(error.in_one_line()).next(CORRECT_ADDRESS_HINT)
     })
 }
 
-/// How an operator changes a node's address.
-pub(super) const CORRECT_ADDRESS: &str =
+/// The hint that explains how to change a node's address.
+pub(super) const CORRECT_ADDRESS_HINT: &str =
     "correct `address` in /etc/symbolon/node.toml on that machine, and restart the node";
 
-/// Tries the address of a new node. Silence is only a warning, because the node may be started after the change.
+/// Tries to reach a new node. No answer is only a warning, because the node may be started after the change.
 async fn try_new_node(
     client: &Client,
     entry: &v1::RosterNode,
@@ -110,7 +111,7 @@ async fn try_new_node(
         return Err(usage(format!("another server than node {node} answers at {address}"))
             .because(error.in_one_line())
             .next(format!(
-                "{CORRECT_ADDRESS}; then write its entry again with symbolon-node prepare"
+                "{CORRECT_ADDRESS_HINT}; then write its entry again with symbolon-node prepare"
             )));
     }
     Ok(Some(format!(
@@ -118,47 +119,47 @@ async fn try_new_node(
     )))
 }
 
-/// Refuses what the cluster would refuse, with the way out.
-pub(super) fn ready(answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<(), Error> {
+/// Fails if the cluster's feature level is too low to change nodes, and explains how to raise it.
+pub(super) fn check_feature_level(answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<(), Error> {
     let known = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
     let level = known.clone().map(|(_, status)| status.feature_level).max().unwrap_or(0);
-    if level == 0 || level >= REPLACED_SINCE {
+    if level == 0 || level >= NODE_REPLACEMENT_LEVEL {
         return Ok(());
     }
     let old: Vec<String> = known
-        .filter(|(_, status)| status.build_level < REPLACED_SINCE)
+        .filter(|(_, status)| status.build_level < NODE_REPLACEMENT_LEVEL)
         .map(|(node, _)| node.to_string())
         .collect();
-    let told = Error::new(
+    let error = Error::new(
         Code::UnknownVersion,
-        format!("feature level {level} is in force, and nodes can be replaced from {REPLACED_SINCE} on"),
+        format!("feature level {level} is in force, and nodes can be replaced from {NODE_REPLACEMENT_LEVEL} on"),
     );
     if !old.is_empty() {
-        return Err(told
+        return Err(error
             .because(format!("node {} runs an earlier build", old.join(" and ")))
             .next("upgrade these nodes, then try again"));
     }
     let lost = lost(answers);
-    let held: Vec<String> = leaving
+    let blocking: Vec<String> = leaving
         .iter()
         .filter(|node| !lost.contains(node))
         .map(u16::to_string)
         .collect();
-    let give_up = held.iter().map(|node| format!("symbolon operator lost {node}"));
+    let give_up = blocking.iter().map(|node| format!("symbolon operator lost {node}"));
     let give_up = Vec::from_iter(give_up).join(" && ");
-    Err(told
+    Err(error
         .because(format!(
             "node {} ran an earlier build when it was last there",
-            held.join(" and ")
+            blocking.join(" and ")
         ))
         .next(format!(
             "{give_up}; a few seconds later the level rises, and this command works"
         )))
 }
 
-/// What the operator should know before agreeing.
+/// Returns the warnings that the operator should see before confirming.
 fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
     let mut risks = Vec::new();
     for (node, answer) in answers {
@@ -177,7 +178,7 @@ fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
     risks
 }
 
-/// A warning about programs that may not follow a change of nodes.
+/// Returns a warning about outdated clients that may not follow a change of nodes.
 fn old_clients(answers: &[Answer]) -> Option<String> {
     let old: BTreeSet<&String> = answers
         .iter()
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_working_node_leaves_only_if_the_others_do_not_need_it() {
-        let replace_2 = |missing| enough_remain(&answers(missing), &BTreeSet::from([2]), 2);
+        let replace_2 = |missing| check_enough_remain(&answers(missing), &BTreeSet::from([2]), 2);
         replace_2(&[Some(0), Some(0), Some(0)]).unwrap();
         replace_2(&[Some(7), None, Some(0)]).unwrap();
         let wrong_node = replace_2(&[Some(0), Some(0), None]).unwrap_err();

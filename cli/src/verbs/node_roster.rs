@@ -1,4 +1,5 @@
-//! `node accept-roster`: trusts a cluster again that was restored from before a change of nodes.
+//! `node accept-roster`: accepts an older roster, after the cluster was restored from backups that predate a change of
+//! nodes.
 
 use symbolon_cli_common::agree;
 use symbolon_cli_common::failure::{DONE, Error};
@@ -7,6 +8,7 @@ use symbolon_cli_common::session::{endpoint, roster_file, went_back};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_wire::roster::Roster;
 
+/// Runs `node accept-roster`.
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
     let Some((known, shown)) = went_back(settings, &endpoint).await? else {
@@ -29,6 +31,7 @@ pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> 
     Ok(DONE)
 }
 
+/// Describes a roster's version and nodes in one line.
 fn describe(roster: &Roster) -> String {
     let nodes = roster.nodes.iter();
     let nodes = nodes.map(|node| format!("node {} at {}", node.index, printable(&node.address)));

@@ -1,5 +1,6 @@
-//! `notify`: tells a chat or a program of missing approvals, flagged decisions and signed changes. Each event arrives at least once:
-//! one file holds the place in the logs together with the events that no receiver has taken yet.
+//! `notify`: notifies a chat or a program of missing approvals, flagged decisions and signed changes. Each event is
+//! delivered at least once, because one file holds both the position in the logs and the events that the receiver has
+//! not accepted yet.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -28,13 +29,13 @@ use super::notify_files;
 use crate::upgrade;
 use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, login};
 
-/// Nodes wake it for news. It also looks by itself, for nodes of earlier builds.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// How long a slow node may hold up a message. A buffered audit log has written its entries by then, too.
-const PATIENCE: Duration = Duration::from_millis(150);
-/// The pause after a failure doubles up to this.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
-const PROGRAM_WITHIN: Duration = Duration::from_secs(60);
+/// The polling interval. Nodes announce new entries, so polling is only needed for nodes of earlier builds.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum time that a slow node may delay a message. A buffered audit log has also written its entries by then.
+const SLOW_NODE_TIMEOUT: Duration = Duration::from_millis(150);
+/// The upper limit for the pause after a failure, which doubles each time.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(
@@ -91,13 +92,16 @@ struct Receiver {
     metrics: Option<PathBuf>,
 }
 
-/// What is kept between two runs.
+/// The state that `notify` persists between runs.
 #[derive(Default, Serialize, Deserialize)]
 struct NotifyState {
-    /// Log time of the first start; earlier entries are no news.
+    /// The log time of the first start. Earlier entries are not reported.
     since_ms: u64,
+    /// The position up to which the audit logs have been read.
     cursor: Cursor,
+    /// The events that have already been reported.
     told: ReportedEvents,
+    /// The events that the receiver has not accepted yet.
     unsent: VecDeque<Event>,
 }
 
@@ -107,6 +111,7 @@ impl NotifyState {
     }
 }
 
+/// Runs `notify` or `notify install`.
 pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, Error> {
     let mut receiver = notify
         .verb
@@ -129,12 +134,12 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     receiver.webhook(&client).await?;
     let mut first = Follower::new(client.clone(), Cursor::new(), 1);
     first.turn(&client.roster().indices(), settings.timeout).await?;
-    let which = json!([
+    let receiver_key = json!([
         client.roster().cluster.to_string(),
         receiver.to,
         receiver.run.as_ref().map(|run| run.to_string_lossy())
     ]);
-    let name = format!("notify-{:.8}", hex::encode(sha256(which.to_string().as_bytes())));
+    let name = format!("notify-{:.8}", hex::encode(sha256(receiver_key.to_string().as_bytes())));
     let path = settings.user_file.with_file_name(format!("{name}.json"));
     if let Some(Verb::Install {
         user, no_sandbox, yes, ..
@@ -142,7 +147,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     {
         return install(&client, &receiver, (&name, &path), (user, no_sandbox, yes), settings).await;
     }
-    let mut kept = match std::fs::read(&path) {
+    let mut state = match std::fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
             local(format!("{} is damaged", path.display()))
                 .next("remove it; symbolon audit search shows what was missed")
@@ -154,25 +159,25 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         },
         Err(error) => return Err(file(&path, &error)),
     };
-    kept.save(&path)?;
-    if let Some(late) = upgrade::lagging(&client).await {
-        say(&format!("warning: only changes are told, once a minute: {late}"));
+    state.save(&path)?;
+    if let Some(outdated) = upgrade::describe_outdated_nodes(&client).await {
+        say(&format!("warning: only changes are reported, once a minute: {outdated}"));
     }
     let mut news = client.news().await;
-    say(&format!("following the audit logs; {} keeps the place", path.display()));
+    say(&format!("following the audit logs; {} stores the position", path.display()));
     let (mut follower, mut pause) = (
-        Follower::new(client.clone(), kept.cursor.clone(), AUDIT_PAGE_MAX),
+        Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX),
         Duration::ZERO,
     );
     loop {
-        match catch_up(&client, &receiver, &mut follower, (&mut kept, &path)).await {
+        match catch_up(&client, &receiver, &mut follower, (&mut state, &path)).await {
             Ok(()) => {
                 pause = Duration::ZERO;
-                news.changed(LOOK_EVERY).await;
-                sleep(PATIENCE).await;
+                news.changed(POLL_INTERVAL).await;
+                sleep(SLOW_NODE_TIMEOUT).await;
             }
             Err(Undelivered { error, retry_after, .. }) => {
-                pause = (2 * pause).clamp(Duration::from_secs(1), PAUSE_MAX).max(retry_after);
+                pause = (2 * pause).clamp(Duration::from_secs(1), RETRY_PAUSE_MAX).max(retry_after);
                 say(&format!(
                     "warning: {}; again in {} s",
                     printable(&error.in_one_line()),
@@ -184,18 +189,18 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     }
 }
 
-/// Sends all that the logs have. It reads on only when the receiver has taken the events so far.
+/// Sends all new events from the logs. It reads further only once the receiver has accepted the events so far.
 async fn catch_up(
     client: &Client,
     receiver: &Receiver,
     follower: &mut Follower,
-    (kept, path): (&mut NotifyState, &Path),
+    (state, path): (&mut NotifyState, &Path),
 ) -> Result<(), Undelivered> {
     let mut more = true;
-    while more || !kept.unsent.is_empty() {
-        if let Some(event) = kept.unsent.front() {
+    while more || !state.unsent.is_empty() {
+        if let Some(event) = state.unsent.front() {
             let pause = match receiver.send(client, event).await {
-                // If the receiver rejects the notice too, the fault is not in this message, and it is kept.
+                // If the receiver rejects the notice too, the message is not at fault, so it stays in the queue.
                 Err(failure) if failure.is_rejected => {
                     say(&format!("warning: {}: {}", failure.error.message, event.text));
                     sleep(Duration::from_secs(1)).await;
@@ -206,22 +211,22 @@ async fn catch_up(
                 }
                 sent => sent.inspect(|_| say(&format!("sent: {}", event.text)))?,
             };
-            kept.unsent.pop_front();
-            kept.save(path)?;
+            state.unsent.pop_front();
+            state.save(path)?;
             sleep(pause).await;
         } else {
-            let turn = follower.turn(&client.roster().indices(), PATIENCE).await?;
+            let turn = follower.turn(&client.roster().indices(), SLOW_NODE_TIMEOUT).await?;
             for (node, error) in &turn.failed {
                 say(&format!("warning: node {node}: {}", printable(&error.message)));
             }
             let leaves = turn.entries.iter().map(|entry| &entry.leaf);
-            kept.unsent.extend(
-                kept.told
-                    .news(leaves.filter(|leaf| leaf.log_time_ms >= kept.since_ms.saturating_sub(2_000))),
+            state.unsent.extend(
+                state.told
+                    .news(leaves.filter(|leaf| leaf.log_time_ms >= state.since_ms.saturating_sub(2_000))),
             );
-            kept.cursor.clone_from(&follower.cursor);
+            state.cursor.clone_from(&follower.cursor);
             more = turn.more;
-            kept.save(path)?;
+            state.save(path)?;
         }
     }
     let name = "symbolon_notify_last_success_timestamp_seconds";
@@ -236,7 +241,7 @@ async fn catch_up(
 }
 
 impl Receiver {
-    /// Read for each message, so that a new address counts at once.
+    /// Reads the webhook's settings. This happens for each message, so that a new URL takes effect immediately.
     async fn webhook(&self, client: &Client) -> Result<Option<Webhook>, Error> {
         let Some(path) = &self.to else { return Ok(None) };
         let key = match &self.sign_with {
@@ -250,7 +255,7 @@ impl Receiver {
         });
         let webhook = Webhook::new(&client.get(path, None, "notify").await?.value, format, key);
         webhook.map(Some).ok_or_else(|| {
-            usage(format!("{path} holds no address of a webhook"))
+            usage(format!("{path} does not contain a webhook URL"))
                 .next(format!("symbolon put {path}   (https://HOST/…, without a user)"))
         })
     }
@@ -265,6 +270,7 @@ impl Receiver {
         Ok(webhook.interval())
     }
 
+    /// Runs the `--run` program with the event as JSON on its standard input.
     async fn run_program(&self, event: &Event) -> Result<(), Error> {
         let Some(program) = &self.run else { return Ok(()) };
         let running = async {
@@ -273,24 +279,25 @@ impl Receiver {
                 .kill_on_drop(true)
                 .spawn()?;
             if let Some(mut input) = child.stdin.take() {
-                // It need not read the event; its exit code counts.
+                // The program need not read the event; only its exit code matters.
                 let _ = input.write_all(format!("{}\n", json!(event)).as_bytes()).await;
             }
             child.wait().await
         };
-        match timeout(PROGRAM_WITHIN, running).await {
+        match timeout(PROGRAM_TIMEOUT, running).await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(local(format!("{} has ended with {status}", program.display()))),
+            Ok(Ok(status)) => Err(local(format!("{} failed with {status}", program.display()))),
             Ok(Err(error)) => Err(file(program, &error)),
-            Err(_) => Err(local(format!("{} has not ended within a minute", program.display()))),
+            Err(_) => Err(local(format!("{} did not exit within a minute", program.display()))),
         }
     }
 }
 
+/// Sends a test message, then installs and starts the systemd service.
 async fn install(
     client: &Client,
     receiver: &Receiver,
-    (name, kept): (&str, &Path),
+    (name, state_file): (&str, &Path),
     (user, no_sandbox, yes): (bool, bool, bool),
     settings: &Settings,
 ) -> Result<u8, Error> {
@@ -329,16 +336,16 @@ async fn install(
         text: "Symbolon will tell here of missing approvals, alerts and operators' changes".to_owned(),
     };
     receiver.send(client, &hello).await.map_err(|failure| failure.error)?;
-    let (kept, metrics) = match &sandbox {
-        Some(_) => notify_files::move_into(&state_folder, kept, receiver.metrics.as_deref())?,
+    let (state_file, metrics) = match &sandbox {
+        Some(_) => notify_files::move_into(&state_folder, state_file, receiver.metrics.as_deref())?,
         None => {
             if !systemd.is_of_user {
-                notify_files::move_back(&state_folder, kept)?;
+                notify_files::move_back(&state_folder, state_file)?;
             }
-            (kept.to_owned(), receiver.metrics.clone())
+            (state_file.to_owned(), receiver.metrics.clone())
         }
     };
-    // Without a sandbox, the service keeps its place beside this file.
+    // Without a sandbox, the service stores its position next to this file.
     let config = Some(&settings.user_file).filter(|_| sandbox.is_none());
     if config.is_some_and(|config| !config.exists()) {
         replace_file(&settings.user_file, b"", Readers::Owner)?;
@@ -364,15 +371,15 @@ async fn install(
                 .flat_map(|path| [option.to_owned(), path]),
         );
     }
-    let written = || kept.metadata().and_then(|about| about.modified()).ok();
+    let written = || state_file.metadata().and_then(|metadata| metadata.modified()).ok();
     let before = written();
-    let begins = async {
+    let first_write = async {
         while written() == before {
-            sleep(PATIENCE).await;
+            sleep(SLOW_NODE_TIMEOUT).await;
         }
     };
-    let works = async {
-        timeout(settings.timeout, begins)
+    let health_check = async {
+        timeout(settings.timeout, first_write)
             .await
             .map_err(|_| local("the service does not begin to follow the logs"))
     };
@@ -381,7 +388,7 @@ async fn install(
             &unit,
             ("Tell people of missing approvals, alerts and changes", sandbox.as_ref()),
             &words,
-            works,
+            health_check,
         )
         .await?;
     say(&format!("{unit} runs, and the receiver has taken a first message"));

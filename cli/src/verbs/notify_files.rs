@@ -1,5 +1,5 @@
-//! Moves the files of `notify` into and out of a sandboxed service's state folder. The progress file holds the position in
-//! the logs and the unsent events, so losing it would lose notifications.
+//! Moves the files of `notify` into and out of a sandboxed service's state directory. The progress file holds the
+//! position in the logs and the unsent events, so losing it would lose notifications.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ pub(super) fn move_into(
     metrics: Option<&Path>,
 ) -> Result<(PathBuf, Option<PathBuf>), Error> {
     let sandboxed = sandboxed_path(state_folder, progress);
-    // systemd gives a folder of root, with all in it, to the service's user.
+    // systemd transfers a directory that root owns, with its contents, to the service's user.
     if progress.exists() && !state_folder.exists() {
         copy(progress, &sandboxed)?;
     }
@@ -69,7 +69,7 @@ mod tests {
         fs::write(sandboxed_metrics.unwrap(), "up 1").unwrap();
         assert_eq!(read(&metrics), "up 1");
 
-        // Installing it again does not set the service back.
+        // Installing the service again does not reset its progress.
         fs::write(&sandboxed, "second").unwrap();
         move_into(&state, &progress, Some(&metrics)).unwrap();
         assert_eq!(read(&sandboxed), "second");

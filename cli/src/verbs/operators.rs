@@ -1,4 +1,5 @@
-//! `operator`: who signs changes of policies, identities and operators.
+//! `operator`: manages the operators, who sign changes of policies, identities and operators, and lets them override or
+//! give up unreachable nodes.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ use super::status::{Answer, lost};
 use super::unseal_keys;
 
 /// The feature level from which nodes compare [`last_reading`].
-const LOST_SINCE: u32 = 7;
+const LAST_READING_LEVEL: u32 = 7;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Operator {
@@ -124,19 +125,21 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
+    /// Sets the numbers of required signatures that these options specify.
     fn apply(&self, operators: &mut Operators) {
-        if let Some(all) = self.signatures {
+        if let Some(count) = self.signatures {
             (
                 operators.needed,
                 operators.policy_signatures,
                 operators.identity_signatures,
-            ) = (all, all, all);
+            ) = (count, count, count);
         }
         operators.policy_signatures = self.policy_signatures.unwrap_or(operators.policy_signatures);
         operators.identity_signatures = self.identity_signatures.unwrap_or(operators.identity_signatures);
     }
 }
 
+/// Runs a subcommand of `operator`.
 pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, Error> {
     if let Operator::New(new) = verb {
         return new_operator(&new, settings);
@@ -144,14 +147,14 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
     let client = connect(settings).await?;
     match &verb {
         Operator::Override(without) => return go_on(&client, without, settings).await,
-        Operator::Lost { node, saving } => return lose(&client, *node, saving, settings).await,
+        Operator::Lost { node, saving } => return declare_lost(&client, *node, saving, settings).await,
         _ => {}
     }
     let now = while_waiting("asking for the operators", client.operators()).await?;
     let mut next = now.clone();
     let (done, saving) = match &verb {
         Operator::New(_) | Operator::Override(_) | Operator::Lost { .. } | Operator::List => {
-            let records: Vec<Record> = now.list.iter().map(listed).collect();
+            let records: Vec<Record> = now.list.iter().map(operator_record).collect();
             settings.output.list(&records, "there are no operators")?;
             if settings.output.for_people() {
                 say(&summary(&now));
@@ -160,7 +163,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
         }
         Operator::Add { public, counts, saving } => {
             let new = entry(&Public::load(public)?);
-            fresh(&now, &new, None)?;
+            check_new_operator(&now, &new, None)?;
             let done = format!("{} is an operator", new.name);
             next.list.push(new);
             counts.apply(&mut next);
@@ -173,7 +176,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
         } => {
             next.list.remove(place(&now, operator)?);
             counts.apply(&mut next);
-            (format!("{operator} is no operator any more"), saving)
+            (format!("{operator} is no longer an operator"), saving)
         }
         Operator::Replace {
             operator,
@@ -181,7 +184,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             saving,
         } => {
             let (place, new) = (place(&now, operator)?, entry(&Public::load(public)?));
-            fresh(&now, &new, now.list.get(place))?;
+            check_new_operator(&now, &new, now.list.get(place))?;
             let done = format!("{} takes the place of {operator}", new.name);
             if let Some(old) = next.list.get_mut(place) {
                 *old = new;
@@ -189,23 +192,23 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             (done, saving)
         }
     };
-    enough(&next)?;
-    if let Some(warning) = without_spare(&next) {
+    check_signature_counts(&next)?;
+    if let Some(warning) = no_spare_warning(&next) {
         say(&format!("warning: {warning}"));
     }
     submit(&client, &now, &next, done, saving, settings).await
 }
 
-/// Refuses nodes that the cluster does not have, or that are there.
-pub(super) fn gone(nodes: &[u16], answers: &[Answer]) -> Result<(), Error> {
+/// Fails unless each of `nodes` belongs to the cluster and is unreachable.
+pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(), Error> {
     for node in nodes {
         let Some((_, answer)) = answers.iter().find(|(other, _)| other == node) else {
             return Err(usage(format!("the cluster has no node {node}")).next("symbolon status"));
         };
         match answer {
             Ok(_) if lost(answers).contains(node) => {
-                let told = format!("node {node} was declared lost before, and never takes part again");
-                return Err(usage(told).because("it still runs").next("stop it"));
+                let message = format!("node {node} was declared lost before, and never takes part again");
+                return Err(usage(message).because("it still runs").next("stop it"));
             }
             Ok(_) => return Err(usage(format!("node {node} answers, and is not lost")).next("symbolon status")),
             Err(error) if error.code == Code::Sealed => {
@@ -217,19 +220,20 @@ pub(super) fn gone(nodes: &[u16], answers: &[Answer]) -> Result<(), Error> {
     Ok(())
 }
 
-async fn lose(client: &Client, node: u16, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
+/// Runs `operator lost`.
+async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
     let mut answers = while_waiting("asking every node", client.status()).await;
-    gone(&[node], &answers)?;
+    check_unreachable(&[node], &answers)?;
     if !saving.is_saved() && std::io::stdin().is_terminal() {
         agree::to(&format!(
             "Node {node} can never come back after this. If it may return: symbolon operator override {node}. If another one takes its \
              place: symbolon node replace {node}. Give it up?"
         ))?;
     }
-    let there = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let others_wait = there.clone().any(|status| status.state == "booting");
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let others_wait = statuses.clone().any(|status| status.state == "booting");
     let needed = match others_wait {
-        // Waiting nodes have not agreed on later changes of operators; they say so if more must sign.
+        // Waiting nodes have not agreed on later changes of operators; they report it if more must sign.
         true => client.roster().operators_needed,
         false => {
             while_waiting("asking for the operators", client.operators())
@@ -245,28 +249,28 @@ async fn lose(client: &Client, node: u16, saving: &Saving, settings: &Settings) 
                 last,
             }),
             signatures_needed: needed,
-            done: format!("node {node} is lost for good; the others no longer wait for it"),
+            done: format!("node {node} is permanently lost; the others no longer wait for it"),
             record: Record::new().with("lost", node),
             next: "symbolon status".to_owned(),
         };
-        let done = submit_or_save(client, change, saving, settings).await;
-        if done.is_ok() || saving.is_saved() {
-            return done;
+        let result = submit_or_save(client, change, saving, settings).await;
+        if result.is_ok() || saving.is_saved() {
+            return result;
         }
         // The last reading of a node that has just gone down may have reached the log since we asked.
         answers = while_waiting("asking every node", client.status()).await;
-        gone(&[node], &answers)?;
+        check_unreachable(&[node], &answers)?;
         if last_reading(&answers, node) == last {
-            return done;
+            return result;
         }
     }
 }
 
-/// The node's last clock reading, so that the command counts only while there is no newer one. Earlier builds refuse commands that
-/// name it.
+/// Returns the node's last clock reading, so that the command is valid only while there is no newer one. Earlier builds
+/// reject commands that include a reading.
 fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
     let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let known = known.filter(|status| status.feature_level >= LOST_SINCE);
+    let known = known.filter(|status| status.feature_level >= LAST_READING_LEVEL);
     let readings = known.flat_map(|status| &status.readings);
     let of_node = readings.filter(|reading| reading.node == u32::from(node));
     of_node
@@ -274,13 +278,14 @@ fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
         .copied()
 }
 
+/// Runs `operator override`, which lets waiting nodes start without the unreachable ones.
 async fn go_on(client: &Client, lost: &Without, settings: &Settings) -> Result<u8, Error> {
     let answers = while_waiting("asking every node", client.status()).await;
-    gone(&lost.nodes, &answers)?;
-    let there = answers
+    check_unreachable(&lost.nodes, &answers)?;
+    let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let waiting = there.filter(|(_, status)| status.state == "booting");
+    let waiting = statuses.filter(|(_, status)| status.state == "booting");
     let boots: Vec<v1::BootRef> = waiting
         .map(|(node, status)| v1::BootRef {
             node: node.into(),
@@ -294,17 +299,17 @@ async fn go_on(client: &Client, lost: &Without, settings: &Settings) -> Result<u
     let without = lost.nodes.iter().map(|node| u32::from(*node)).collect();
     let change = SignedChange {
         payload: Payload::GoOn(v1::GoOn { without, boots }),
-        // Waiting nodes have not agreed on later changes of operators; they say so if more must sign.
+        // Waiting nodes have not agreed on later changes of operators; they report it if more must sign.
         signatures_needed: client.roster().operators_needed,
-        done: format!("node {} goes on", waiting.join(" and ")),
+        done: format!("node {} continues", waiting.join(" and ")),
         record: Record::new().with("without", lost.nodes.clone()),
         next: "symbolon status".to_owned(),
     };
     submit_or_save(client, change, &lost.saving, settings).await
 }
 
-/// Whether a restarted node waits for others.
-pub(super) async fn some_wait(client: &Client) -> bool {
+/// Returns whether any restarted node is waiting for other nodes.
+pub(super) async fn any_node_waiting(client: &Client) -> bool {
     let answers = client.status().await;
     let waits = |(_, answer): &Answer| answer.as_ref().is_ok_and(|status| status.state == "booting");
     answers.iter().any(waits)
@@ -315,9 +320,9 @@ pub(super) async fn wake(client: &Client, command: &v1::Command) -> Result<(), E
     let answers = client.go_on(command).await;
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         let refusals = answers.into_iter().filter_map(|(_, answer)| answer.err());
-        // Prefer the error of a node that answers: it says more.
-        let telling = refusals.max_by_key(|error| error.code != Code::Unreachable);
-        return Err(telling.unwrap_or_else(|| usage("the roster has no nodes")));
+        // Prefer the error of a node that answered, because it is more informative.
+        let best_error = refusals.max_by_key(|error| error.code != Code::Unreachable);
+        return Err(best_error.unwrap_or_else(|| usage("the roster has no nodes")));
     }
     let since = Instant::now();
     while since.elapsed() < WOKEN_WITHIN {
@@ -332,6 +337,7 @@ pub(super) async fn wake(client: &Client, command: &v1::Command) -> Result<(), E
     Ok(())
 }
 
+/// Submits or saves the change of operators from `now` to `next`.
 async fn submit(
     client: &Client,
     now: &Operators,
@@ -351,11 +357,12 @@ async fn submit(
     };
     let done = submit_or_save(client, change, saving, settings).await?;
     if !saving.is_saved() {
-        unseal_keys::tell(client).await?;
+        unseal_keys::print_warnings(client).await?;
     }
     Ok(done)
 }
 
+/// Converts a public identity into an operator's roster entry.
 fn entry(public: &Public) -> roster::Operator {
     roster::Operator {
         id: public.principal,
@@ -364,33 +371,34 @@ fn entry(public: &Public) -> roster::Operator {
     }
 }
 
+/// Returns the position of the operator with this name in the list.
 fn place(operators: &Operators, name: &str) -> Result<usize, Error> {
-    let found = operators.list.iter().position(|operator| operator.name == name);
-    found.ok_or_else(|| {
+    let position = operators.list.iter().position(|operator| operator.name == name);
+    position.ok_or_else(|| {
         let shown = symbolon_cli_common::output::printable(name);
         usage(format!("{shown} is no operator")).next("symbolon operator list")
     })
 }
 
-/// Refuses an operator whom nodes would refuse, before several people sign the change. An operator who only changes the
-/// key keeps name and id.
-fn fresh(now: &Operators, new: &roster::Operator, leaves: Option<&roster::Operator>) -> Result<(), Error> {
+/// Rejects a new operator whom nodes would reject, before several people sign the change. An operator who only changes
+/// their key keeps their name and id.
+fn check_new_operator(now: &Operators, new: &roster::Operator, replaced: Option<&roster::Operator>) -> Result<(), Error> {
     let name = &new.name;
-    if let Some(leaves) = leaves.filter(|leaves| leaves.name == *name && leaves.id != new.id) {
-        let told = format!("this key was made for another operator who is called {name}, too");
-        let id = leaves.id.to_string();
-        return Err(usage(told).next(format!(
+    if let Some(replaced) = replaced.filter(|replaced| replaced.name == *name && replaced.id != new.id) {
+        let message = format!("this key was made for another operator who is called {name}, too");
+        let id = replaced.id.to_string();
+        return Err(usage(message).next(format!(
             "symbolon identity new {name} --principal {id} --out new.identity"
         )));
     }
-    if leaves.is_some_and(|leaves| leaves.key == new.key) {
-        let told = format!("{name} has this key already, so nothing would change");
-        return Err(usage(told).next(format!(
+    if replaced.is_some_and(|replaced| replaced.key == new.key) {
+        let message = format!("{name} has this key already, so nothing would change");
+        return Err(usage(message).next(format!(
             "symbolon identity new {name} --principal {} --out new.identity",
             new.id
         )));
     }
-    let others = now.list.iter().filter(|other| Some(*other) != leaves);
+    let others = now.list.iter().filter(|other| Some(*other) != replaced);
     let known = |other: &&roster::Operator| other.name == *name || other.id == new.id || other.key == new.key;
     match others.into_iter().any(|other| known(&other)) {
         true => Err(usage(format!("{name} is an operator already")).next("symbolon operator list")),
@@ -398,29 +406,29 @@ fn fresh(now: &Operators, new: &roster::Operator, leaves: Option<&roster::Operat
     }
 }
 
-/// Refuses a change that requires more signatures than there are operators.
-fn enough(operators: &Operators) -> Result<(), Error> {
+/// Rejects a change that requires more signatures than there are operators.
+fn check_signature_counts(operators: &Operators) -> Result<(), Error> {
     let counts = [
         operators.needed,
         operators.policy_signatures,
         operators.identity_signatures,
     ];
     let most = counts.into_iter().max().unwrap_or_default();
-    let there = operators.list.len();
-    match usize::try_from(most).is_ok_and(|most| most <= there && most > 0) {
+    let operator_count = operators.list.len();
+    match usize::try_from(most).is_ok_and(|most| most <= operator_count && most > 0) {
         true => Ok(()),
-        false if there == 0 => {
+        false if operator_count == 0 => {
             Err(usage("this is the only operator").next("add another one before: symbolon operator add"))
         }
         false => Err(usage(format!(
-            "{most} operators would have to sign, and there would be {there}"
+            "{most} operators would have to sign, and there would be {operator_count}"
         ))
-        .next(format!("--signatures M, from 1 to {there}"))),
+        .next(format!("--signatures M, from 1 to {operator_count}"))),
     }
 }
 
-/// A warning, if the loss of one operator's key would lock out the others.
-pub(super) fn without_spare(operators: &Operators) -> Option<String> {
+/// Returns a warning if the loss of one operator's key would lock out the others.
+pub(super) fn no_spare_warning(operators: &Operators) -> Option<String> {
     let all = usize::try_from(operators.needed).is_ok_and(|needed| needed >= operators.list.len());
     all.then(|| {
         "every operator must sign: if one of them loses the key, nobody can change operators, policies or identities; \
@@ -429,42 +437,43 @@ pub(super) fn without_spare(operators: &Operators) -> Option<String> {
     })
 }
 
-/// What the change from `now` to `next` does, a line each.
+/// Describes the change from `now` to `next`, with one line for each difference.
 pub(super) fn differences(now: &Operators, next: &Operators) -> Vec<String> {
     let find = |of: &Operators, id| of.list.iter().find(|other| other.id == id).cloned();
-    let mut told = Vec::new();
+    let mut lines = Vec::new();
     for operator in &next.list {
         let key = hex::encode(operator.key.fingerprint());
         match find(now, operator.id) {
-            None => told.push(format!("adds {}, key {key}", operator.name)),
-            Some(before) if before.key != operator.key => told.push(format!("new key of {}: {key}", operator.name)),
+            None => lines.push(format!("adds {}, key {key}", operator.name)),
+            Some(before) if before.key != operator.key => lines.push(format!("new key of {}: {key}", operator.name)),
             Some(before) if before.name != operator.name => {
-                told.push(format!("renames {} to {}", before.name, operator.name));
+                lines.push(format!("renames {} to {}", before.name, operator.name));
             }
             Some(_) => {}
         }
     }
     let removed = now.list.iter().filter(|operator| find(next, operator.id).is_none());
-    told.extend(removed.map(|operator| format!("removes {}", operator.name)));
+    lines.extend(removed.map(|operator| format!("removes {}", operator.name)));
     for (what, before, after) in [
         ("operators", now.needed, next.needed),
         ("policies", now.policy_signatures, next.policy_signatures),
         ("identities", now.identity_signatures, next.identity_signatures),
     ] {
         if before != after {
-            told.push(format!("signatures needed for {what}: {after} instead of {before}"));
+            lines.push(format!("signatures needed for {what}: {after} instead of {before}"));
         }
     }
-    told
+    lines
 }
 
-fn listed(operator: &roster::Operator) -> Record {
+fn operator_record(operator: &roster::Operator) -> Record {
     Record::new()
         .with("name", operator.name.as_str())
         .with("principal", operator.id.to_string())
         .with("fingerprint", hex::encode(operator.key.fingerprint()))
 }
 
+/// Describes how many signatures each kind of change needs.
 fn summary(operators: &Operators) -> String {
     let Operators {
         needed,
@@ -475,7 +484,7 @@ fn summary(operators: &Operators) -> String {
     let rule = format!(
         "signatures needed: {needed} for operators, {policy_signatures} for policies, {identity_signatures} for identities"
     );
-    match without_spare(operators) {
+    match no_spare_warning(operators) {
         Some(warning) => format!("{rule}\nwarning: {warning}"),
         None => rule,
     }
@@ -499,17 +508,17 @@ mod tests {
     fn signers_are_told_what_changes() {
         let (ada, bob, eve) = (operator("ada", 1), operator("bob", 2), operator("eve", 3));
         let operators = |list: &[&roster::Operator], needed| Operators {
-            list: list.iter().map(|one| (*one).clone()).collect(),
+            list: list.iter().map(|operator| (*operator).clone()).collect(),
             needed,
             policy_signatures: 1,
             identity_signatures: 1,
             head: [0; 32],
         };
         let new_key = operator("ada", 1);
-        let told = differences(&operators(&[&ada, &bob], 1), &operators(&[&new_key, &eve], 2));
+        let lines = differences(&operators(&[&ada, &bob], 1), &operators(&[&new_key, &eve], 2));
         let key = |of: &roster::Operator| hex::encode(of.key.fingerprint());
         assert_eq!(
-            told,
+            lines,
             [
                 format!("new key of spiffe://acme/operator/ada: {}", key(&new_key)),
                 format!("adds spiffe://acme/operator/eve, key {}", key(&eve)),
@@ -530,17 +539,17 @@ mod tests {
             head: [0; 32],
         };
         assert!(
-            fresh(&now, &operator("bob", 2), Some(&bob)).is_ok(),
+            check_new_operator(&now, &operator("bob", 2), Some(&bob)).is_ok(),
             "a new key of bob's"
         );
-        assert!(fresh(&now, &operator("eve", 3), Some(&bob)).is_ok(), "another person");
-        for (new, why) in [
+        assert!(check_new_operator(&now, &operator("eve", 3), Some(&bob)).is_ok(), "another person");
+        for (new, expected) in [
             (bob.clone(), "has this key already"),
             (operator("bob", 4), "made for another operator"),
             (ada, "is an operator already"),
         ] {
-            let refused = fresh(&now, &new, Some(&bob)).unwrap_err();
-            assert!(refused.message.contains(why), "{}", refused.message);
+            let error = check_new_operator(&now, &new, Some(&bob)).unwrap_err();
+            assert!(error.message.contains(expected), "{}", error.message);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `policy apply|show|check`.
+//! `policy apply|show|check`: applies, shows and validates Cedar policies.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -61,21 +61,22 @@ pub(crate) struct Apply {
     saving: Saving,
 }
 
+/// Runs a subcommand of `policy`.
 pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Error> {
     match verb {
-        Policy::Try(asked) => super::policy_try::try_out(asked, settings),
+        Policy::Try(args) => super::policy_try::try_out(args, settings),
         Policy::Check { paths } => {
             let set = compile(&sources(paths)?)?;
-            possible(&set)?;
+            check_names_can_match(&set)?;
             settings
                 .output
-                .list(&listed(&set), "no policy: everything would be denied")?;
+                .list(&policy_records(&set), "no policy: everything would be denied")?;
             Ok(DONE)
         }
         Policy::Apply(apply) => {
             let sources = sources(&apply.paths)?;
             let set = compile(&sources)?;
-            possible(&set)?;
+            check_names_can_match(&set)?;
             if set.is_empty() {
                 say("warning: this set has no policy, so that everything will be denied");
             }
@@ -83,11 +84,11 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             let current = while_waiting("asking for the current policies", client.policies()).await?;
             say(&differences(&current.sources, &sources));
             warn_of_rotations(&client, &set).await?;
-            if let Some(warning) = locks_out(&set)? {
+            if let Some(warning) = lockout_warning(&set)? {
                 say(&warning);
-                // Who runs a script has read it before.
+                // Scripts are not asked: whoever runs one has reviewed it before.
                 if std::io::stdin().is_terminal() && !apply.dry_run && !apply.saving.is_saved() {
-                    agree::to("Apply them all the same?")?;
+                    agree::to("Apply them anyway?")?;
                 }
             }
             if apply.dry_run {
@@ -131,13 +132,13 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 current.version,
                 hex::encode(&current.hash)
             ));
-            settings.output.list(&listed(&set), "no policy: everything is denied")?;
+            settings.output.list(&policy_records(&set), "no policy: everything is denied")?;
             Ok(DONE)
         }
     }
 }
 
-/// Gateways and timers wait for no approval.
+/// Warns about policies that would require an approval from gateways or rotation timers, which never wait for one.
 async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) -> Result<(), Error> {
     use symbolon_policy::{Action, Effect};
     let forbids = Vec::from_iter(
@@ -147,13 +148,13 @@ async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) ->
     if forbids.is_empty() {
         return Ok(());
     }
-    let all = while_waiting("asking for principals", client.principals())
+    let principals = while_waiting("asking for principals", client.principals())
         .await?
         .principals;
     let gateway = symbolon_wire::ids::PrincipalKind::Gateway as u32;
-    for one in all
+    for one in principals
         .iter()
-        .filter(|one| one.kind == gateway || one.groups.iter().any(|group| group == "rotators"))
+        .filter(|principal| principal.kind == gateway || principal.groups.iter().any(|group| group == "rotators"))
     {
         let [reads, writes] = [Action::Read, Action::Write].map(|action| super::access::rules(set, one, action, None));
         if let Some(rule) = reads?
@@ -170,7 +171,7 @@ async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) ->
     Ok(())
 }
 
-/// The policies in force, as nodes return them.
+/// Compiles the active policies from a node's reply.
 pub(super) fn in_force(current: &v1::PoliciesReply) -> Result<PolicySet, Error> {
     let sources = current.sources.iter().map(|source| Source {
         name: source.name.clone(),
@@ -179,6 +180,7 @@ pub(super) fn in_force(current: &v1::PoliciesReply) -> Result<PolicySet, Error> 
     compile(&sources.collect::<Vec<_>>())
 }
 
+/// Compiles policy sources, and converts the compiler's messages into a CLI error.
 pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
     PolicySet::compile(sources).map_err(|error| {
         let text = error.to_string();
@@ -190,13 +192,13 @@ pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
             .any(|source| source.text.contains(['“', '”', '„', '‘', '’']))
         {
             true => error
-                .because("there are typographic quotes, as word processors write them: names stand in plain ones, \""),
+                .because("there are typographic quotes, as word processors write them: names need plain ones, \""),
             false => error,
         }
     })
 }
 
-fn listed(set: &PolicySet) -> Vec<Record> {
+fn policy_records(set: &PolicySet) -> Vec<Record> {
     set.policies()
         .map(|policy| {
             Record::new()
@@ -208,7 +210,7 @@ fn listed(set: &PolicySet) -> Vec<Record> {
         .collect()
 }
 
-/// Reads files and folders, and names the files that it leaves out.
+/// Reads policy files and directories, and prints a note about the files that it skips.
 pub(super) fn sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
     let collected = collect(paths)?;
     if !collected.left_out.is_empty() {
@@ -222,30 +224,30 @@ pub(super) fn sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
     Ok(collected.sources)
 }
 
-/// What changes from one set to another, line by line.
+/// Returns a line-by-line diff between two policy sets.
 pub(super) fn differences(before: &[v1::PolicySource], after: &[Source]) -> String {
     let of = |name: &str| before.iter().find(|source| source.name == name);
-    let gone = before
+    let removed = before
         .iter()
-        .filter(|source| after.iter().all(|kept| kept.name != source.name));
-    let gone = gone.map(|source| (source.name.as_str(), source.text.as_str(), ""));
+        .filter(|source| after.iter().all(|remaining| remaining.name != source.name));
+    let removed = removed.map(|source| (source.name.as_str(), source.text.as_str(), ""));
     let kept = after.iter().map(|source| {
         let before = of(&source.name).map_or("", |before| before.text.as_str());
         (source.name.as_str(), before, source.text.as_str())
     });
-    let mut told = String::new();
-    for (name, before, after) in gone.chain(kept).filter(|(_, before, after)| before != after) {
-        told.push_str(&format!("--- {} ---\n", printable(name)));
-        told.push_str(&changes(before, after));
+    let mut diff = String::new();
+    for (name, before, after) in removed.chain(kept).filter(|(_, before, after)| before != after) {
+        diff.push_str(&format!("--- {} ---\n", printable(name)));
+        diff.push_str(&changes(before, after));
     }
-    match told.trim_end() {
+    match diff.trim_end() {
         "" => "the same policies are already active".to_owned(),
-        told => told.to_owned(),
+        diff => diff.to_owned(),
     }
 }
 
-/// Warns if no policy lets operators read, or write: usually it is an operator who applies policies.
-fn locks_out(set: &PolicySet) -> Result<Option<String>, Error> {
+/// Returns a warning if no policy lets operators read or write, because it is usually an operator who applies policies.
+fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
     let operator = Principal {
         kind: PrincipalKind::Operator,
         id: &[0; 16],
@@ -269,12 +271,12 @@ fn locks_out(set: &PolicySet) -> Result<Option<String>, Error> {
     Ok(None)
 }
 
-/// Refuses names that no request can have, and suggests the nearest valid one: a `forbid` on them would protect
-/// nothing.
-fn possible(set: &PolicySet) -> Result<(), Error> {
+/// Rejects names that no request can have, because a `forbid` on them would protect nothing. Suggests the nearest valid
+/// name.
+fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
     let wrong = set.names().filter_map(|name| {
-        let bad = match name.kind {
-            // Of jobs: PLATFORM:CLAIM=VALUE.
+        let reason = match name.kind {
+            // A group of jobs, written PLATFORM:CLAIM=VALUE.
             "Group" if name.id.contains(':') => return None,
             "Secret" | "Folder" | "Group" => Path::parse(&name.id).err()?,
             "Agent" | "Workload" | "Operator" | "Gateway" | "Person" => SpiffeId::parse_typed(&name.id).err()?,
@@ -287,7 +289,7 @@ fn possible(set: &PolicySet) -> Result<(), Error> {
         };
         let nearest = instead.map_or_else(String::new, |instead| format!("; {}::{instead:?} can", name.kind));
         Some(format!(
-            "{}: {}::{:?} can never be: {bad}{nearest}",
+            "{}: {}::{:?} can never be: {reason}{nearest}",
             name.place, name.kind, name.id
         ))
     });
@@ -307,7 +309,7 @@ mod tests {
     fn names_that_no_request_can_have_are_refused_with_the_nearest_that_one_can() {
         let check = |scope: &str| {
             let text = format!("forbid({scope});");
-            possible(
+            check_names_can_match(
                 &compile(&[Source {
                     name: "x.cedar".into(),
                     text,
@@ -334,10 +336,10 @@ mod tests {
                 "spiffe://",
             ),
         ] {
-            let refused = check(&scope).unwrap_err();
+            let error = check(&scope).unwrap_err();
             assert!(
-                refused.message.contains(instead) && refused.message.contains("x.cedar:1"),
-                "{refused}"
+                error.message.contains(instead) && error.message.contains("x.cedar:1"),
+                "{error}"
             );
         }
         check("principal == Agent::\"spiffe://acme/bot\", action, resource").unwrap();
@@ -354,7 +356,7 @@ mod tests {
             name: name.into(),
             text,
         };
-        let told = differences(
+        let diff = differences(
             &[
                 before("a.cedar", first),
                 before("gone.cedar", second),
@@ -367,7 +369,7 @@ mod tests {
         );
         let expected =
             "--- gone.cedar ---\n- // all\n--- a.cedar ---\n+ // all\n  permit(principal, action, resource);";
-        assert_eq!(told, expected);
+        assert_eq!(diff, expected);
         assert!(differences(&[before("a", first)], &[after("a", first.to_owned())]).contains("the same"));
     }
 

@@ -1,4 +1,4 @@
-//! Finds the files of a set of policies, and gives them names.
+//! Finds the files of a policy set, and gives each a unique source name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -14,78 +14,81 @@ use symbolon_wire::limits::{POLICY_BYTES_MAX, POLICY_SOURCES_MAX};
 /// The extension of policy files, in upper or lower case.
 const EXTENSION: &str = "cedar";
 
-/// The policies of some files and folders.
+/// The policy sources that were read from a list of files and directories.
 #[derive(Debug)]
 pub(super) struct Collected {
-    /// Sorted by name.
+    /// The policy sources, sorted by name.
     pub(super) sources: Vec<Source>,
-    /// Other files in the folders.
+    /// The files in the directories that are not policy files.
     pub(super) left_out: Vec<PathBuf>,
 }
 
-/// A file, and the least number of parts at the end of its path that make its name.
+/// A policy file, with the minimum number of trailing path components that form its name.
 struct PolicyFile {
     path: PathBuf,
+    /// The number of trailing path components that form the file's name.
     parts: usize,
 }
 
-/// Reads the files. A source's name is its path as given, or its path from the given folder on. If two names are the
-/// same, both get more of their paths.
+/// Reads the policy files. A source's name is its path as given, or its path starting at the given directory. If two
+/// names are equal, both get more components of their paths.
 pub(super) fn collect(paths: &[PathBuf]) -> Result<Collected, Error> {
-    let (mut found, mut left_out, mut entered) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut policy_files, mut left_out, mut entered) = (Vec::new(), Vec::new(), BTreeSet::new());
     for path in paths {
-        let whole = absolute(path).map_err(|error| file(path, &error))?;
+        let absolute_path = absolute(path).map_err(|error| file(path, &error))?;
         match path.is_dir() {
-            true => folder(&whole, 2, &mut found, &mut left_out, &mut entered)?,
-            false => found.push(PolicyFile {
-                path: whole,
-                parts: as_given(path),
+            true => folder(&absolute_path, 2, &mut policy_files, &mut left_out, &mut entered)?,
+            false => policy_files.push(PolicyFile {
+                path: absolute_path,
+                parts: name_components(path),
             }),
         }
     }
-    if found.is_empty() {
+    if policy_files.is_empty() {
         let error = usage(format!("no .{EXTENSION} file there"));
         return Err(error.next("to deny everything, apply an empty file"));
     }
-    let mut sources = Vec::with_capacity(found.len());
+    let mut sources = Vec::with_capacity(policy_files.len());
     let mut bytes = 0;
-    for (name, path) in names(found)? {
+    for (name, path) in names(policy_files)? {
         let text = text::read(&path)?;
         bytes += text.len();
         if bytes > POLICY_BYTES_MAX || sources.len() >= POLICY_SOURCES_MAX {
-            let what = format!("at most {POLICY_SOURCES_MAX} files with {POLICY_BYTES_MAX} bytes together make a set");
-            return Err(Error::new(Code::TooLarge, what).because(format!("{} is past that", path.display())));
+            let message = format!("at most {POLICY_SOURCES_MAX} files with {POLICY_BYTES_MAX} bytes together make a set");
+            return Err(Error::new(Code::TooLarge, message).because(format!("{} is past that", path.display())));
         }
         sources.push(Source { name, text });
     }
     Ok(Collected { sources, left_out })
 }
 
-/// How many parts of its path name a file: all that were given, or only the last if the path is absolute or has `..`.
-fn as_given(path: &Path) -> usize {
+/// Returns how many trailing path components name a file: all that were given, or only the last if the path is absolute
+/// or contains `..`.
+fn name_components(path: &Path) -> usize {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     let plain = parts.clone().all(|part| matches!(part, Component::Normal(_)));
     if plain { parts.count() } else { 1 }
 }
 
-/// The absolute path, without `..`. After a link, `..` leads to the folder above the link's target, as in a shell.
+/// Returns the absolute path without `..`. After a symbolic link, `..` leads to the parent of the link's target, as in
+/// a shell.
 fn absolute(path: &Path) -> std::io::Result<PathBuf> {
-    let whole = std::path::absolute(path)?;
-    if !whole.components().any(|part| part == Component::ParentDir) {
-        return Ok(whole);
+    let absolute_path = std::path::absolute(path)?;
+    if !absolute_path.components().any(|part| part == Component::ParentDir) {
+        return Ok(absolute_path);
     }
-    match (whole.parent(), whole.file_name()) {
+    match (absolute_path.parent(), absolute_path.file_name()) {
         (Some(folder), Some(name)) => Ok(folder.canonicalize()?.join(name)),
-        _ => whole.canonicalize(),
+        _ => absolute_path.canonicalize(),
     }
 }
 
-/// Collects the files in a folder, including linked folders, but not those that systems, editors and version control
-/// keep there.
+/// Collects the files in a directory recursively, following symbolic links. Skips the hidden and backup files of
+/// operating systems, editors and version control.
 fn folder(
     path: &Path,
     parts: usize,
-    found: &mut Vec<PolicyFile>,
+    policy_files: &mut Vec<PolicyFile>,
     left_out: &mut Vec<PathBuf>,
     entered: &mut BTreeSet<PathBuf>,
 ) -> Result<(), Error> {
@@ -106,12 +109,12 @@ fn folder(
             continue;
         }
         if path.is_dir() {
-            folder(&path, parts + 1, found, left_out, entered)?;
+            folder(&path, parts + 1, policy_files, left_out, entered)?;
         } else if path
             .extension()
             .is_some_and(|ending| ending.eq_ignore_ascii_case(EXTENSION))
         {
-            found.push(PolicyFile { path, parts });
+            policy_files.push(PolicyFile { path, parts });
         } else {
             left_out.push(path);
         }
@@ -119,22 +122,22 @@ fn folder(
     Ok(())
 }
 
-/// Gives each file a unique name. Only names that differ in letter case alone stay alike: the check of the set refuses
-/// them.
-fn names(mut found: Vec<PolicyFile>) -> Result<BTreeMap<String, PathBuf>, Error> {
+/// Gives each file a unique name. Names that differ only in letter case are left as they are, because validation of the
+/// set rejects them.
+fn names(mut policy_files: Vec<PolicyFile>) -> Result<BTreeMap<String, PathBuf>, Error> {
     // A file that was given twice counts once.
-    found.sort_by(|one, other| (&one.path, other.parts).cmp(&(&other.path, one.parts)));
-    found.dedup_by(|one, other| one.path == other.path);
+    policy_files.sort_by(|first, second| (&first.path, second.parts).cmp(&(&second.path, first.parts)));
+    policy_files.dedup_by(|first, second| first.path == second.path);
     loop {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        for one in &found {
-            *counts.entry(name(one)?.to_lowercase()).or_default() += 1;
+        for policy_file in &policy_files {
+            *counts.entry(name(policy_file)?.to_lowercase()).or_default() += 1;
         }
         let mut grew = false;
-        for one in &mut found {
-            let alike = counts.get(&name(one)?.to_lowercase()).is_some_and(|count| *count > 1);
-            if alike && one.parts < one.path.components().count() {
-                one.parts += 1;
+        for policy_file in &mut policy_files {
+            let is_ambiguous = counts.get(&name(policy_file)?.to_lowercase()).is_some_and(|count| *count > 1);
+            if is_ambiguous && policy_file.parts < policy_file.path.components().count() {
+                policy_file.parts += 1;
                 grew = true;
             }
         }
@@ -142,11 +145,12 @@ fn names(mut found: Vec<PolicyFile>) -> Result<BTreeMap<String, PathBuf>, Error>
             break;
         }
     }
-    found.into_iter().map(|one| Ok((name(&one)?, one.path))).collect()
+    policy_files.into_iter().map(|policy_file| Ok((name(&policy_file)?, policy_file.path))).collect()
 }
 
-fn name(one: &PolicyFile) -> Result<String, Error> {
-    let parts: Vec<&OsStr> = one
+/// Returns the source name of a policy file.
+fn name(policy_file: &PolicyFile) -> Result<String, Error> {
+    let parts: Vec<&OsStr> = policy_file
         .path
         .components()
         .filter_map(|component| match component {
@@ -154,15 +158,15 @@ fn name(one: &PolicyFile) -> Result<String, Error> {
             _ => None,
         })
         .collect();
-    let kept = parts.get(parts.len().saturating_sub(one.parts)..).unwrap_or_default();
-    let kept: Option<Vec<&str>> = kept.iter().map(|part| part.to_str()).collect();
+    let name_parts = parts.get(parts.len().saturating_sub(policy_file.parts)..).unwrap_or_default();
+    let name_parts: Option<Vec<&str>> = name_parts.iter().map(|part| part.to_str()).collect();
     let not_text = || {
         usage(format!(
-            "{} has a name that is no text",
-            printable(&one.path.to_string_lossy())
+            "{} has a name that is not valid UTF-8",
+            printable(&policy_file.path.to_string_lossy())
         ))
     };
-    Ok(kept.ok_or_else(not_text)?.join("/"))
+    Ok(name_parts.ok_or_else(not_text)?.join("/"))
 }
 
 #[cfg(test)]
@@ -234,12 +238,12 @@ mod tests {
             path: world.path().join(name),
             parts,
         };
-        let found = vec![
+        let policy_files = vec![
             at("shop/read.cedar", 2),
             at("srv/shop/read.cedar", 1),
             at("srv/bill/read.cedar", 1),
         ];
-        assert_eq!(names(found).unwrap().len(), 3);
+        assert_eq!(names(policy_files).unwrap().len(), 3);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `policy try`: decides one request by policy files, as a node would, without a cluster.
+//! `policy try`: evaluates one request against policy files, as a node would, without a cluster.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -65,6 +65,7 @@ pub(crate) struct Try {
     holder: Option<String>,
 }
 
+/// Parses the time of `--at` into milliseconds since the Unix epoch.
 fn moment(text: &str) -> Result<u64, String> {
     let today_ms = now_ms().map_err(|error| error.message.clone())? / DAY_MS * DAY_MS;
     let forms = [
@@ -85,14 +86,15 @@ fn moment(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "write 03:00 or 2027-01-15T03:00, in UTC".to_owned())
 }
 
-pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
-    let set = compile(&sources(std::slice::from_ref(&asked.policies))?)?;
+/// Runs `policy try`.
+pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
+    let set = compile(&sources(std::slice::from_ref(&args.policies))?)?;
     let (path, time_ms) = (
-        secret_path(asked.path.trim_end_matches('/'))?,
-        asked.at.map_or_else(now_ms, Ok)?,
+        secret_path(args.path.trim_end_matches('/'))?,
+        args.at.map_or_else(now_ms, Ok)?,
     );
-    let (tenant, path, mut groups) = (TENANT, path.as_str(), asked.groups.clone());
-    let kind = match asked.kind.as_str() {
+    let (tenant, path, mut groups) = (TENANT, path.as_str(), args.groups.clone());
+    let kind = match args.kind.as_str() {
         "workload" => PrincipalKind::Workload,
         "gateway" => PrincipalKind::Gateway,
         "person" => PrincipalKind::Person,
@@ -101,22 +103,22 @@ pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
     };
     groups.extend((kind == PrincipalKind::Operator).then(|| "operators".to_owned()));
     let [owner, purpose, holder] =
-        [&asked.owner, &asked.purpose, &asked.holder].map(|text| text.as_deref().unwrap_or_default());
+        [&args.owner, &args.purpose, &args.holder].map(|text| text.as_deref().unwrap_or_default());
     let decide = |more: u32| {
         set.decide(&Request {
             principal: Principal {
                 kind,
-                id: &asked.id.unwrap_or_default(),
-                name: &asked.name,
+                id: &args.id.unwrap_or_default(),
+                name: &args.name,
                 groups: &groups,
                 owner,
                 purpose: "",
                 claims: &[],
             },
-            action: asked.action,
-            resource: match asked.action {
+            action: args.action,
+            resource: match args.action {
                 Action::ReadPolicy | Action::ReadAudit | Action::ReadStatus => Resource::Cluster,
-                _ if asked.path.ends_with('/') => Resource::Folder { tenant, path },
+                _ if args.path.ends_with('/') => Resource::Folder { tenant, path },
                 _ => Resource::Secret { tenant, path },
             },
             context: Context {
@@ -124,21 +126,21 @@ pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
                 cas: Some(false),
                 local: Some(Local {
                     time_ms,
-                    source: asked.from,
+                    source: args.from,
                     region: None,
                     tls_group: symbolon_wire::tls::GROUP,
                     client_key: &[0; 32],
                 }),
                 rights: Some(Rights {
-                    approvals: u32::from(asked.approvals) + more,
-                    approving: (asked.action == Action::Approve).then_some(Approving {
+                    approvals: u32::from(args.approvals) + more,
+                    approving: (args.action == Action::Approve).then_some(Approving {
                         action: "read",
                         holder,
                         minutes: 30,
                     }),
                     purpose,
-                    platform: &asked.platform,
-                    secrets: asked.secrets,
+                    platform: &args.platform,
+                    secrets: args.secrets,
                 }),
             },
         })
@@ -160,13 +162,13 @@ pub(super) fn try_out(asked: &Try, settings: &Settings) -> Result<u8, Error> {
             .risks()
             .iter()
             .map(|(points, rule)| format!("+{points:<3} {:<10} {}:{}", rule.id, rule.file, rule.line));
-        let why = decision
+        let reasons = decision
             .explain()
             .into_iter()
             .filter(|line| Some(line) != decision.risk_in_words().as_ref());
-        let lines = String::from_iter(risks.chain(why).map(|line| format!("  {}\n", printable(&line))));
+        let lines = String::from_iter(risks.chain(reasons).map(|line| format!("  {}\n", printable(&line))));
         write_all(&format!("{verdict}{flagged}{risk}\n{lines}"))?;
-        if exit == Exit::Denied && asked.id.is_none() && set.names().any(|name| name.id == asked.name) {
+        if exit == Exit::Denied && args.id.is_none() && set.names().any(|name| name.id == args.name) {
             symbolon_cli_common::output::say(
                 "note: policies of symbolon allow also ask for the agent's id: add --id, from symbolon agent list",
             );

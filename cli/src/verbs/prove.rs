@@ -29,7 +29,7 @@ pub(crate) struct Prove {
     to: Option<PathBuf>,
 }
 
-/// What to prove, as the user names it.
+/// An audit entry or a receipt file that the user wants proven.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Target {
     Entry { node: u16, entry: u64 },
@@ -50,7 +50,7 @@ impl FromStr for Target {
     }
 }
 
-/// `audit prove`.
+/// Runs `audit prove`.
 pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Error> {
     let mut wanted = Vec::new();
     for target in &prove.what {
@@ -126,18 +126,18 @@ fn write_json(to: &Path, content: &impl serde::Serialize) -> Result<(), Error> {
     new_file(to, text.as_bytes(), Readers::Owner)
 }
 
-/// `audit verify --proof`: offline, from the pinned hash alone.
+/// Runs `audit verify --proof`, which works offline and needs only the pinned genesis hash.
 pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<u8, Error> {
     let text = read(path)?;
     let receipts = serde_json::from_str::<ReceiptFile>(&text).is_ok_and(|file| file.format == RECEIPT_FORMAT);
     if receipts {
-        let what = format!("{} holds receipts, not proofs", path.display());
-        return Err(usage(what).next(format!("symbolon audit prove {} --to FILE", path.display())));
+        let message = format!("{} holds receipts, not proofs", path.display());
+        return Err(usage(message).next(format!("symbolon audit prove {} --to FILE", path.display())));
     }
-    let proof_file: ProofFile = parsed(path, &text, "symbolon audit prove ENTRY --to FILE")?;
-    let proven = audit::verify_proofs(&proof_file, pinned).map_err(|bad| {
+    let proof_file: ProofFile = parse_json(path, &text, "symbolon audit prove ENTRY --to FILE")?;
+    let proven = audit::verify_proofs(&proof_file, pinned).map_err(|error| {
         Error::new(Code::AuditBroken, format!("{} proves nothing", path.display()))
-            .because(bad.to_string())
+            .because(error.to_string())
             .next("get the file again, or make it: symbolon audit prove")
     })?;
     let records: Vec<Record> = proven.iter().map(record).collect();
@@ -145,6 +145,7 @@ pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<
     Ok(DONE)
 }
 
+/// Reads a file of proofs or receipts. Fails if it is too large.
 fn read(path: &Path) -> Result<String, Error> {
     use std::io::Read;
     let open = std::fs::File::open(path).map_err(|error| file(path, &error))?;
@@ -160,31 +161,32 @@ fn read(path: &Path) -> Result<String, Error> {
     Ok(text)
 }
 
-fn parsed<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -> Result<T, Error> {
+/// Parses the JSON of a file of proofs or receipts.
+fn parse_json<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| {
-        let what = format!(
+        let message = format!(
             "{} does not have the form of a file of proofs or receipts",
             path.display()
         );
-        Error::new(Code::AuditBroken, what)
+        Error::new(Code::AuditBroken, message)
             .because(error.to_string())
             .next(next)
     })
 }
 
-/// Saves what the nodes signed for a read.
-pub(crate) fn keep_receipt(
+/// Saves the nodes' signed receipts for a read.
+pub(crate) fn save_receipt(
     to: &Path,
     genesis: &symbolon_crypto::Hash,
     path: &str,
     opened: &Opened,
 ) -> Result<(), Error> {
     let receipts: Vec<SignedReply> = opened.receipts.iter().filter_map(SignedReply::of).collect();
-    for silent in &opened.receipts {
-        if silent.audit_leaf.is_none() {
+    for receipt in &opened.receipts {
+        if receipt.audit_leaf.is_none() {
             say(&format!(
                 "warning: node {} gave no receipt; its build may be older",
-                silent.node
+                receipt.node
             ));
         }
     }
@@ -203,26 +205,28 @@ pub(crate) fn keep_receipt(
     Ok(())
 }
 
+/// Reads a receipt file, and returns its receipts. Fails if it belongs to another cluster.
 fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error> {
     let next = "symbolon get PATH --receipt FILE, or NODE:ENTRY as errors and symbolon audit tail name it";
-    let kept: ReceiptFile = parsed(path, &read(path)?, next)?;
-    if kept.format != RECEIPT_FORMAT {
-        return Err(local(format!("{} is no file of receipts", path.display())).next(next));
+    let receipt_file: ReceiptFile = parse_json(path, &read(path)?, next)?;
+    if receipt_file.format != RECEIPT_FORMAT {
+        return Err(local(format!("{} is not a receipt file", path.display())).next(next));
     }
     let pinned = hex::encode(endpoint(settings)?.genesis());
-    if kept.genesis != pinned {
+    if receipt_file.genesis != pinned {
         return Err(
-            Error::new(Code::WrongCluster, format!("{} is of another cluster", path.display()))
+            Error::new(Code::WrongCluster, format!("{} belongs to another cluster", path.display()))
                 .because(format!(
                     "its genesis is {}, that in use {pinned}",
-                    symbolon_cli_common::output::printable(&kept.genesis)
+                    symbolon_cli_common::output::printable(&receipt_file.genesis)
                 ))
                 .next("--context NAME, or --endpoint"),
         );
     }
-    Ok(kept.receipts.into_iter().map(Wanted::Receipt).collect())
+    Ok(receipt_file.receipts.into_iter().map(Wanted::Receipt).collect())
 }
 
+/// Returns the output record for a proven audit entry.
 fn record(proven: &Proven) -> Record {
     let leaf = &proven.leaf;
     let nodes = |nodes: &[u16]| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(",");

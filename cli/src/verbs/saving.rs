@@ -1,4 +1,4 @@
-//! A change that operators sign is submitted, or saved to a file for the others.
+//! Submits a change that operators sign, or saves it to a file for the other operators to sign.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::{Code, Message};
 
-use super::command::{COLLECT, send};
+use super::command::{COLLECT_SIGNATURES_HINT, send};
 
 /// How a change that operators sign leaves this machine.
 #[derive(Debug, clap::Args)]
@@ -32,12 +32,12 @@ pub(crate) struct Saving {
 }
 
 impl Saving {
-    /// Whether nothing is submitted yet.
+    /// Returns whether the change is saved to a file instead of being submitted.
     pub(super) fn is_saved(&self) -> bool {
         self.save.is_some()
     }
 
-    /// How long the saved command is valid: never longer than nodes accept.
+    /// Returns how long the saved command is valid, which is never longer than nodes accept.
     pub(super) fn within(&self, signatures_needed: u32) -> Result<Duration, Error> {
         let (most_ms, most) = match signatures_needed {
             0 | 1 => (EXPIRY_AHEAD_MS_MAX, "10m"),
@@ -54,7 +54,7 @@ impl Saving {
         Ok(self.sign_within.unwrap_or(COLLECT_WITHIN).min(most))
     }
 
-    /// For a second command: `FILE.extension`.
+    /// Returns the options for a second command, which is saved as `FILE.extension`.
     pub(super) fn beside(&self, extension: &str) -> Self {
         Self {
             save: self.save.as_ref().map(|path| path.with_added_extension(extension)),
@@ -62,7 +62,8 @@ impl Saving {
         }
     }
 
-    /// Fails if the change could be neither submitted nor saved. Without `--force`, a file stays: it may hold signatures.
+    /// Fails if the change could be neither submitted nor saved. An existing file is replaced only with `--force`,
+    /// because it may hold signatures.
     pub(super) fn check(&self, signatures_needed: u32) -> Result<(), Error> {
         match &self.save {
             Some(path) if path.exists() && !self.force => Err(local(format!("{} exists already", path.display()))
@@ -70,13 +71,14 @@ impl Saving {
                 .next(format!("symbolon command show {}; --force replaces it", path.display()))),
             Some(_) => self.within(signatures_needed).map(drop),
             None if signatures_needed > 1 => {
-                let told = format!("this change needs {signatures_needed} operators' signatures");
-                Err(Error::new(Code::TooFewSignatures, told).next(COLLECT))
+                let message = format!("this change needs {signatures_needed} operators' signatures");
+                Err(Error::new(Code::TooFewSignatures, message).next(COLLECT_SIGNATURES_HINT))
             }
             None => Ok(()),
         }
     }
 
+    /// Writes a command to a file. An existing file is replaced only with `--force`.
     fn write(&self, path: &Path, command: &[u8]) -> Result<(), Error> {
         match self.force {
             true => replace_file(path, command, Readers::All),
@@ -85,7 +87,7 @@ impl Saving {
     }
 }
 
-/// `1 signature`, `2 signatures`.
+/// Formats a count as `1 signature` or `2 signatures`.
 fn signatures(count: u32) -> String {
     match count {
         1 => "1 signature".to_owned(),
@@ -93,9 +95,10 @@ fn signatures(count: u32) -> String {
     }
 }
 
+/// The outcome of [`deliver`]: the command was either submitted or saved.
 pub(super) enum Delivered {
     Submitted(Submitted),
-    /// The encoded command.
+    /// The command was saved to a file; these are its encoded bytes.
     Saved(Bytes),
 }
 
@@ -127,14 +130,14 @@ pub(super) async fn deliver(
     }
     let mut message = client.build_command(payload, Options::default().command_life);
     client.sign_command(&mut message)?;
-    let done = while_waiting("submitting", send(client, message)).await;
-    let done = crate::upgrade::explained(client, done)
+    let result = while_waiting("submitting", send(client, message)).await;
+    let result = crate::upgrade::explain_outdated_nodes(client, result)
         .await
         .map_err(|error| match error.code {
-            Code::TooFewSignatures => error.next(COLLECT),
+            Code::TooFewSignatures => error.next(COLLECT_SIGNATURES_HINT),
             _ => error,
         })?;
-    Ok(Delivered::Submitted(done))
+    Ok(Delivered::Submitted(result))
 }
 
 #[cfg(test)]

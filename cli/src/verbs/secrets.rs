@@ -1,4 +1,4 @@
-//! `put`, `get`.
+//! `put` and `get`: write and read secret values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
@@ -86,10 +86,10 @@ pub(crate) struct Put {
     batch: Option<PathBuf>,
 }
 
-/// What a write waits for.
+/// The condition that a write waits for.
 #[derive(Debug, Clone, Copy)]
 enum Wait {
-    /// See docs/specs/submit.md.
+    /// A durability level; see docs/specs/submit.md.
     Level(Level),
     Approval(std::time::Duration),
 }
@@ -108,11 +108,12 @@ impl Wait {
     }
 }
 
+/// Runs `put`.
 pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     let (mut level, mut waiting) = (Level::Committed, Waiting { wait: None });
     for wait in &put.wait {
         match *wait {
-            Wait::Level(asked) => level = asked,
+            Wait::Level(requested) => level = requested,
             Wait::Approval(_) if put.batch.is_some() => {
                 return Err(usage("a batch waits for no approval")
                     .next("have its folder approved first: symbolon approve WHO FOLDER/ --action write"));
@@ -123,9 +124,9 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     if let Some(from) = &put.batch {
         return batch::put(from, put.path.as_deref(), level, settings).await;
     }
-    // Check the value first: if it stands in the path's place, this fails before an error can name the path.
+    // Check the value first: if it was given in place of the path, this fails before an error can quote the path.
     let source = Source::parse(&put.value)?;
-    let path = written_path(put.path.as_deref().unwrap_or_default())?;
+    let path = parse_write_path(put.path.as_deref().unwrap_or_default())?;
     let read = match source {
         None if put.empty => SecretBytes::from_vec(Vec::new()),
         _ => values::read(source.as_ref())?,
@@ -134,7 +135,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
         true => plain_text(&read)?,
         false => read,
     };
-    odd_files(source.as_ref(), read.expose());
+    warn_of_likely_mistakes(source.as_ref(), read.expose());
     let value = trimmed(read, put.trim_newline);
     if value.is_empty() && !put.empty {
         return Err(usage("the value is empty").next("--empty stores it; symbolon delete hides a secret"));
@@ -156,8 +157,8 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     waiting
         .for_change(&client, (symbolon_client::Intent::Write, &path), &put.purpose)
         .await?;
-    let done = while_waiting("writing", client.put(path.as_str(), value.expose(), options)).await;
-    let done = done.map_err(|error| match error.code {
+    let result = while_waiting("writing", client.put(path.as_str(), value.expose(), options)).await;
+    let result = result.map_err(|error| match error.code {
         Code::Conflict => error.next(format!(
             "symbolon history {path}   (the last line is the latest version), then choose --cas again"
         )),
@@ -166,15 +167,15 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     settings.output.one(
         &Record::new()
             .with("path", path.to_string())
-            .with("version", done.version)
-            .with("log_index", done.index)
-            .with("record_hash", hex::encode(done.record_hash)),
+            .with("version", result.version)
+            .with("log_index", result.index)
+            .with("record_hash", hex::encode(result.record_hash)),
     )?;
     Ok(DONE)
 }
 
 /// Parses the path of a write. Errors do not quote invalid parts: some users write `put path=value` or `put value`.
-fn written_path(text: &str) -> Result<Path, Error> {
+fn parse_write_path(text: &str) -> Result<Path, Error> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_./".contains(c);
     match text.find(|c| !allowed(c)) {
         None => secret_path(text),
@@ -188,7 +189,7 @@ fn written_path(text: &str) -> Result<Path, Error> {
                 .get(at..)
                 .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()));
             let error = if capital {
-                error.because("it is a capital: write names in small letters")
+                error.because("it is an uppercase letter: write names in lowercase")
             } else {
                 error
             };
@@ -197,13 +198,14 @@ fn written_path(text: &str) -> Result<Path, Error> {
     }
 }
 
+/// Converts UTF-8 or UTF-16 text to UTF-8 without a byte-order mark.
 fn plain_text(value: &SecretBytes) -> Result<SecretBytes, Error> {
-    let text = text::decode(value.expose()).ok_or_else(|| usage("the value is no text in UTF-8 or UTF-16"))?;
+    let text = text::decode(value.expose()).ok_or_else(|| usage("the value is not text in UTF-8 or UTF-16"))?;
     Ok(SecretBytes::copy_from(text.as_bytes()))
 }
 
 /// Warns about probable mistakes: a byte-order mark in a value, or a `.env` file as one value.
-fn odd_files(source: Option<&Source>, value: &[u8]) {
+fn warn_of_likely_mistakes(source: Option<&Source>, value: &[u8]) {
     if text::has_mark(value) {
         say("note: the value begins with a byte-order mark, which is kept (--text stores plain UTF-8)");
     }
@@ -212,6 +214,7 @@ fn odd_files(source: Option<&Source>, value: &[u8]) {
     }
 }
 
+/// Removes one trailing newline if `trim` is set. Otherwise prints a note if the value ends with one.
 fn trimmed(value: SecretBytes, trim: bool) -> SecretBytes {
     match value.expose().strip_suffix(b"\n") {
         Some(rest) if trim => SecretBytes::copy_from(rest.strip_suffix(b"\r").unwrap_or(rest)),
@@ -245,7 +248,7 @@ pub(crate) struct Get {
     waiting: Waiting,
     /// Print NAME=value lines; a path with a trailing / means all secrets in that folder, and needs the list permission
     #[arg(long, value_enum, conflicts_with_all = ["version", "out", "receipt"])]
-    format: Option<Shape>,
+    format: Option<EnvFormat>,
     /// Print the value even if the output is a terminal
     #[arg(long)]
     reveal: bool,
@@ -259,7 +262,7 @@ pub(crate) struct Get {
 
 /// How values are written together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Shape {
+enum EnvFormat {
     /// With quotes: for shells, systemd, Docker Compose and .env libraries
     Env,
     /// Without quotes: for docker run --env-file
@@ -268,12 +271,13 @@ enum Shape {
     Github,
 }
 
+/// Runs `get`.
 pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     if get.format.is_some() {
-        return environment(get, settings).await;
+        return get_as_env(get, settings).await;
     }
     let [path] = get.paths.as_slice() else {
-        return several(get, settings).await;
+        return get_several(get, settings).await;
     };
     if let Some(folder) = path.strip_suffix('/').and_then(|folder| Path::parse(folder).ok()) {
         return Err(
@@ -288,7 +292,7 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
         let next = format!("symbolon get {path} --reveal, or --out FILE, or a pipe");
         return Err(usage("stdout is a terminal, and a value is shown there only if you ask for it").next(next));
     }
-    // Nor need a value that cannot be saved.
+    // Likewise, a value that cannot be saved need not be released.
     for new in [&get.out, &get.receipt].into_iter().flatten() {
         if new.symlink_metadata().is_ok() {
             return Err(local(format!("{} exists already", new.display())).next("give a new file's name"));
@@ -297,10 +301,10 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let client = get.waiting.connect(settings).await?;
     let read = async || while_waiting("reading", client.get(path.as_str(), get.version, &get.purpose)).await;
     let opened = get.waiting.until_approved(&client, read).await;
-    let opened = opened.map_err(|error| nothing_there(error, &path))?;
+    let opened = opened.map_err(|error| with_not_found_hint(error, &path))?;
     warn_of_culprits(&opened);
     if let Some(receipt) = &get.receipt {
-        prove::keep_receipt(receipt, client.endpoint().genesis(), path.as_str(), &opened)?;
+        prove::save_receipt(receipt, client.endpoint().genesis(), path.as_str(), &opened)?;
     }
     if let Some(out) = &get.out {
         let create = std::fs::OpenOptions::new()
@@ -317,8 +321,8 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Values as a `.env` file: all or none.
-async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
+/// Prints values in `.env` format. Prints nothing if any read fails.
+async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
     if !get.reveal && std::io::stdout().is_terminal() {
         return Err(
             usage("stdout is a terminal, and values are shown there only if you ask for it")
@@ -359,33 +363,33 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
                 continue;
             }
             Err(error) => {
-                failures.push((path, nothing_there(error, path)));
+                failures.push((path, with_not_found_hint(error, path)));
                 continue;
             }
         };
         warn_of_culprits(&opened);
         let text = std::str::from_utf8(opened.value.expose());
         let Ok(text) = text else {
-            failures.push((path, usage(format!("{path} is no text, so no variable can hold it"))));
+            failures.push((path, usage(format!("{path} is not text, so no variable can hold it"))));
             continue;
         };
         let line = match get.format {
-            Some(Shape::Docker) => match dotenv::bare_line(name, text) {
+            Some(EnvFormat::Docker) => match dotenv::bare_line(name, text) {
                 Some(line) => line,
                 None => {
                     let error = usage(format!(
-                        "{path} has several lines, and Docker's --env-file takes one a variable"
+                        "{path} has several lines, and Docker's --env-file takes one line per variable"
                     ));
                     let next = "name the other paths; symbolon run --env gives it to a program; Docker Compose reads --format env";
                     failures.push((path, error.next(next)));
                     continue;
                 }
             },
-            Some(Shape::Github) => {
+            Some(EnvFormat::Github) => {
                 for secret in secrets_in(name, path, text.as_bytes()) {
                     github::mask(&String::from_utf8_lossy(secret));
                 }
-                inner_texts(text).iter().for_each(|secret| github::mask(secret));
+                json_strings(text).iter().for_each(|secret| github::mask(secret));
                 github::lines(name, text)
             }
             _ => {
@@ -407,32 +411,33 @@ async fn environment(get: &Get, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// The texts in JSON that are no everyday words: programs read them one by one.
-fn inner_texts(value: &str) -> Vec<Zeroizing<String>> {
+/// Returns the strings inside a JSON object that are not everyday words, because programs read them individually.
+fn json_strings(value: &str) -> Vec<Zeroizing<String>> {
     fn add(value: Value, into: &mut Vec<Zeroizing<String>>) {
         match value {
             Value::String(text) if !is_everyday(text.as_bytes()) => into.push(Zeroizing::new(text)),
-            Value::Array(all) => all.into_iter().for_each(|one| add(one, into)),
-            Value::Object(all) => all.into_iter().for_each(|(_, one)| add(one, into)),
+            Value::Array(children) => children.into_iter().for_each(|element| add(element, into)),
+            Value::Object(all) => all.into_iter().for_each(|(_, element)| add(element, into)),
             _ => {}
         }
     }
-    let mut found = Vec::new();
-    if let Ok(whole @ Value::Object(_)) = serde_json::from_str(value) {
-        add(whole, &mut found);
+    let mut strings = Vec::new();
+    if let Ok(object @ Value::Object(_)) = serde_json::from_str(value) {
+        add(object, &mut strings);
     }
-    found
+    strings
 }
 
-/// All of them or none: a caller that asked for several cannot go on with some.
-async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
-    let alone = [
+/// Reads several secrets. Prints nothing if any read fails, because a caller that asked for several cannot continue
+/// with only some.
+async fn get_several(get: &Get, settings: &Settings) -> Result<u8, Error> {
+    let single_path_options = [
         ("--version", get.version.is_some()),
         ("--out", get.out.is_some()),
         ("--receipt", get.receipt.is_some()),
         ("--reveal", get.reveal),
     ];
-    if let Some((option, _)) = alone.iter().find(|(_, given)| *given) {
+    if let Some((option, _)) = single_path_options.iter().find(|(_, given)| *given) {
         return Err(usage(format!("{option} is for one path; here are {}", get.paths.len())));
     }
     if settings.output.for_people() {
@@ -455,7 +460,7 @@ async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
                 warn_of_culprits(&opened);
                 records.push(record(&opened, path.as_str(), settings)?);
             }
-            Err(error) => failures.push((path, nothing_there(error, path))),
+            Err(error) => failures.push((path, with_not_found_hint(error, path))),
         }
     }
     match first_of(failures, paths.len()) {
@@ -464,14 +469,15 @@ async fn several(get: &Get, settings: &Settings) -> Result<u8, Error> {
     }
 }
 
+/// Prints a warning for each node that misbehaved during a read.
 fn warn_of_culprits(opened: &Opened) {
     for culprit in &opened.culprits {
-        say(&format!("warning: {culprit}; the value is right all the same"));
+        say(&format!("warning: {culprit}; the value is still correct"));
     }
 }
 
-/// Says where to look, if there is nothing at a path.
-pub(super) fn nothing_there(error: Error, path: &Path) -> Error {
+/// Adds a hint on where to look to the error for a path that does not exist.
+pub(super) fn with_not_found_hint(error: Error, path: &Path) -> Error {
     if error.code != Code::NotFound {
         return error;
     }
@@ -482,14 +488,14 @@ pub(super) fn nothing_there(error: Error, path: &Path) -> Error {
     ))
 }
 
-/// Writes the bare value for people and pipes; an object for programs that ask for one.
+/// Writes the raw value for people and pipes, or a record if a structured format was requested.
 fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), Error> {
     let bytes = opened.value.expose();
     if settings.output.for_people() {
         if !std::io::stdout().is_terminal() {
             return write_bytes(bytes);
         }
-        let (shown, exact) = visible(bytes);
+        let (shown, exact) = escape_for_terminal(bytes);
         write_bytes(shown.as_bytes())?;
         if !bytes.ends_with(b"\n") {
             write_bytes(b"\n")?;
@@ -504,8 +510,9 @@ fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), E
     settings.output.one(&record(opened, path, settings)?)
 }
 
-/// Makes a value safe for a terminal, which its author must not control; also returns whether it is unchanged.
-fn visible(bytes: &[u8]) -> (Zeroizing<String>, bool) {
+/// Escapes a value for a terminal, so that its author cannot control the terminal. Also returns whether the value is
+/// unchanged.
+fn escape_for_terminal(bytes: &[u8]) -> (Zeroizing<String>, bool) {
     // Reserve all memory now: a string that grows leaves copies behind. The longest escape has ten bytes, for a
     // character of one to four.
     let mut shown = Zeroizing::new(String::with_capacity(10 * bytes.len()));
@@ -525,6 +532,7 @@ fn visible(bytes: &[u8]) -> (Zeroizing<String>, bool) {
     (shown, exact)
 }
 
+/// Returns the output record for a value. A value that is not UTF-8 is encoded as Base64.
 fn record(opened: &Opened, path: &str, settings: &Settings) -> Result<Record, Error> {
     let bytes = opened.value.expose();
     let record = Record::new()
@@ -539,7 +547,7 @@ fn record(opened: &Opened, path: &str, settings: &Settings) -> Result<Record, Er
     Ok(match std::str::from_utf8(bytes) {
         Ok(text) => record.with("value", text),
         Err(_) if settings.output.field.as_deref() == Some("value") => {
-            return Err(usage("the value is no text, so it cannot be a field")
+            return Err(usage("the value is not text, so it cannot be a field")
                 .because("its bytes are not UTF-8")
                 .next(format!(
                     "symbolon get {path}   (the bytes as they are), or --field value_base64"
@@ -555,9 +563,9 @@ mod tests {
 
     #[test]
     fn a_value_on_a_terminal_shows_what_would_control_it() {
-        let (shown, exact) = visible("line\n\tkey: schlüssel 🔑\n".as_bytes());
+        let (shown, exact) = escape_for_terminal("line\n\tkey: schlüssel 🔑\n".as_bytes());
         assert_eq!((shown.as_str(), exact), ("line\n\tkey: schlüssel 🔑\n", true));
-        let (shown, exact) = visible(b"a\x1b]0;title\x07\r\xff\xe2\x80\xaez");
+        let (shown, exact) = escape_for_terminal(b"a\x1b]0;title\x07\r\xff\xe2\x80\xaez");
         assert_eq!(shown.as_str(), r"a\u{1b}]0;title\u{7}\u{d}\xff\u{202e}z");
         assert!(!exact);
     }
@@ -565,19 +573,19 @@ mod tests {
     #[test]
     fn a_value_given_as_the_path_is_not_quoted() {
         for text in ["prod/key=hunter2", "Hunter2", "prod/HUNTER2"] {
-            let error = written_path(text).unwrap_err().to_string().to_lowercase();
+            let error = parse_write_path(text).unwrap_err().to_string().to_lowercase();
             assert!(error.contains("sy0402") && !error.contains("hunter2"), "{error}");
         }
-        assert!(written_path("prod/../key").unwrap_err().message.contains("segment 2"));
+        assert!(parse_write_path("prod/../key").unwrap_err().message.contains("segment 2"));
     }
 
     #[test]
     fn a_missing_secret_error_suggests_its_folder() {
-        let told = |path: &str| {
-            let error = nothing_there(Error::new(Code::NotFound, "nothing"), &Path::parse(path).unwrap());
+        let hint = |path: &str| {
+            let error = with_not_found_hint(Error::new(Code::NotFound, "nothing"), &Path::parse(path).unwrap());
             error.next.clone().unwrap_or_default()
         };
-        assert!(told("prod/stripe/key").starts_with("symbolon list prod/stripe   ("));
-        assert!(told("key").starts_with("symbolon list   ("));
+        assert!(hint("prod/stripe/key").starts_with("symbolon list prod/stripe   ("));
+        assert!(hint("key").starts_with("symbolon list   ("));
     }
 }

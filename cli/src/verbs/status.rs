@@ -1,4 +1,4 @@
-//! `status`: what each node reports, side by side, and what does not match.
+//! `status`: shows what each node reports, side by side, and warns about anything that does not match.
 
 use std::collections::BTreeSet;
 
@@ -25,9 +25,10 @@ pub(crate) struct Status {
     wide: bool,
 }
 
-/// What one node answered.
+/// A node's number, with its status or the error that its request returned.
 pub(crate) type Answer = (u16, Result<StatusReply, Error>);
 
+/// Runs `status`.
 pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
@@ -40,7 +41,7 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     if serving < usize::from(client.roster().threshold) {
         return Ok(Exit::Unavailable as u8);
     }
-    match unseal_keys::look(&client, &answers).await {
+    match unseal_keys::check(&client, &answers).await {
         Ok(warnings) => warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),
         Err(error) => say(&format!(
             "warning: whether operators can open the nodes: {}",
@@ -56,7 +57,7 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
                 ));
             }
         }
-        // Rotations are not the business of everybody who may see the nodes.
+        // Not everybody who may see the nodes' status may see rotations.
         Err(error) if error.code == Code::Denied => {}
         Err(error) => say(&format!("warning: whether passwords are overdue: {}", error.message)),
     }
@@ -68,7 +69,7 @@ pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &S
     let short = settings.output.for_people() && !wide;
     let lost = lost(answers);
     let records = answers.iter().map(|answer| record(answer, lost.contains(&answer.0)));
-    let records: Vec<Record> = records.map(|one| if short { brief(one) } else { one }).collect();
+    let records: Vec<Record> = records.map(|row| if short { narrow_columns(row) } else { row }).collect();
     settings.output.list(&records, "the roster has no nodes")?;
     for warning in warnings(answers, now_ms()?) {
         say(&format!("warning: {warning}"));
@@ -84,25 +85,26 @@ pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &S
             answers.len()
         ));
     }
-    if let Some(margin) = margin(serving, answers.len(), threshold) {
-        say(&format!("warning: {margin}"));
+    if let Some(failure_margin) = failure_margin(serving, answers.len(), threshold) {
+        say(&format!("warning: {failure_margin}"));
     }
     Ok(serving)
 }
 
-/// How many more nodes may fail, if some are missing.
-fn margin(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
+/// Describes how many more nodes may fail, if some are already down.
+fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
     if serving == nodes {
         return None;
     }
-    let told = match serving.checked_sub(threshold)? {
+    let outlook = match serving.checked_sub(threshold)? {
         0 => "if one more fails, reads and writes stop".to_owned(),
         1 => "one more may fail".to_owned(),
         spare => format!("{spare} more may fail"),
     };
-    Some(format!("{serving} of {nodes} nodes serve: {told}"))
+    Some(format!("{serving} of {nodes} nodes serve: {outlook}"))
 }
 
+/// Returns the table row for a node's status, with empty columns if the node did not answer.
 fn record((node, answer): &Answer, lost: bool) -> Record {
     match answer {
         Ok(status) => Record::new()
@@ -161,8 +163,8 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
     }
 }
 
-/// The columns that fit into 80 characters. If nodes differ in the others, a warning says so.
-fn brief(record: Record) -> Record {
+/// Keeps only the columns that fit into 80 characters. If nodes differ in the other columns, a warning reports it.
+fn narrow_columns(record: Record) -> Record {
     record.only(&[
         "node",
         "state",
@@ -175,18 +177,18 @@ fn brief(record: Record) -> Record {
     ])
 }
 
-/// Nodes that operators declared lost, as t nodes report: a single one may lie.
+/// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.
 pub(crate) fn lost(answers: &[Answer]) -> BTreeSet<u16> {
     let threshold = answers.len() / 2 + 1;
-    let told = |node: u16| {
-        let told = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let told = told.filter(|status| status.lost.contains(&u32::from(node)));
-        told.count() >= threshold
+    let is_declared_lost = |node: u16| {
+        let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+        let reporting = statuses.filter(|status| status.lost.contains(&u32::from(node)));
+        reporting.count() >= threshold
     };
     answers
         .iter()
         .map(|(node, _)| *node)
-        .filter(|node| told(*node))
+        .filter(|node| is_declared_lost(*node))
         .collect()
 }
 
@@ -205,16 +207,16 @@ mod tests {
 
     #[test]
     fn the_margin_is_told_once_a_node_is_missing() {
-        assert_eq!(margin(3, 3, 2), None);
+        assert_eq!(failure_margin(3, 3, 2), None);
         assert_eq!(
-            margin(2, 3, 2).as_deref(),
+            failure_margin(2, 3, 2).as_deref(),
             Some("2 of 3 nodes serve: if one more fails, reads and writes stop")
         );
         assert_eq!(
-            margin(4, 5, 3).as_deref(),
+            failure_margin(4, 5, 3).as_deref(),
             Some("4 of 5 nodes serve: one more may fail")
         );
-        assert_eq!(margin(1, 3, 2), None, "another warning says that nothing can be read");
+        assert_eq!(failure_margin(1, 3, 2), None, "another warning says that nothing can be read");
     }
 
     #[test]
@@ -225,7 +227,7 @@ mod tests {
         let silent = (2, Err(Error::new(Code::Timeout, "no answer in time")));
         let rows: Vec<Record> = [(1, Ok(status)), silent]
             .iter()
-            .map(|answer| brief(record(answer, false)))
+            .map(|answer| narrow_columns(record(answer, false)))
             .collect();
         let text = symbolon_cli_common::output::table(&rows);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");

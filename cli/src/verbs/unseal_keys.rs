@@ -1,5 +1,5 @@
-//! Whether today's operators could open the nodes after a power cut: whose unseal keys the nodes have, and who has not shown yet
-//! that a new share works.
+//! Checks whether the current operators could unseal the nodes after a power failure: whose unseal keys the nodes have,
+//! and who has not yet confirmed that a new share works.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,20 +11,20 @@ use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
 use super::status::Answer;
 
-/// Builds report their unseal keys from this feature level on. Of an earlier build nothing is known.
-const REPORTED_SINCE: u32 = 9;
+/// The feature level from which builds report their unseal keys. Nothing is known about the keys of an earlier build.
+const UNSEAL_REPORT_LEVEL: u32 = 9;
 
-/// Says what the keys need, after a command that changed operators or keys.
-pub(crate) async fn tell(client: &Client) -> Result<(), Error> {
-    for warning in look(client, &client.status().await).await? {
+/// Prints warnings about the unseal keys, after a command that changed operators or keys.
+pub(crate) async fn print_warnings(client: &Client) -> Result<(), Error> {
+    for warning in check(client, &client.status().await).await? {
         say(&format!("warning: {warning}"));
     }
     Ok(())
 }
 
-/// What the keys need; nothing where nodes open with their tokens alone.
-pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<String>, Error> {
-    let nodes = seen(answers);
+/// Returns warnings about the unseal keys. There are none if the nodes are unsealed by their HSM tokens alone.
+pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<String>, Error> {
+    let nodes = unseal_statuses(answers);
     if nodes.is_empty() {
         return Ok(Vec::new());
     }
@@ -40,15 +40,16 @@ pub(crate) async fn look(client: &Client, answers: &[Answer]) -> Result<Vec<Stri
 
 /// Returns whether a node is known to be set up without unseal keys.
 fn needs_no_operator(status: &StatusReply) -> bool {
-    status.unseal.is_none() && status.build_level >= REPORTED_SINCE
+    status.unseal.is_none() && status.build_level >= UNSEAL_REPORT_LEVEL
 }
 
-/// Returns the nodes that operators are to unseal, but which their tokens alone still open.
+/// Returns the nodes that are configured to need operators, but that their HSM tokens alone can still unseal.
 pub(super) fn token_alone(answers: &[Answer]) -> Vec<String> {
-    let alone = seen(answers).into_iter().filter(|(_, keys)| opens_by_token(keys));
+    let alone = unseal_statuses(answers).into_iter().filter(|(_, keys)| opens_by_token(keys));
     alone.map(|(node, _)| node.to_string()).collect()
 }
 
+/// Returns whether a node's HSM token alone can unseal it.
 fn opens_by_token(keys: &UnsealStatus) -> bool {
     keys.token_alone || keys.holders.is_empty()
 }
@@ -60,15 +61,17 @@ fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a UnsealStatus>) -> String {
     Vec::from_iter(names).join(", ")
 }
 
+/// The unseal status of each node that reports one, by node number.
 type UnsealStatuses<'a> = BTreeMap<u16, &'a UnsealStatus>;
 
-fn seen(answers: &[Answer]) -> UnsealStatuses<'_> {
+fn unseal_statuses(answers: &[Answer]) -> UnsealStatuses<'_> {
     answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?.unseal.as_ref()?)))
         .collect()
 }
 
+/// Returns warnings about the nodes' unseal keys, compared with the current operators.
 fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     let newest = nodes.values().max_by_key(|keys| keys.generation);
     let Some(newest) = newest.filter(|newest| !newest.holders.is_empty()) else {
@@ -78,13 +81,13 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     };
     let rival = |keys: &&UnsealStatus| keys.generation == newest.generation && keys.ceremony != newest.ceremony;
     if nodes.values().any(rival) {
-        return vec![format!("the nodes have different unseal keys: {REKEY}")];
+        return vec![format!("the nodes have different unseal keys: {REKEY_HINT}")];
     }
-    if let Some(changed) = changed(newest, operators) {
-        return vec![changed];
+    if let Some(holder_mismatch) = holder_mismatch(newest, operators) {
+        return vec![holder_mismatch];
     }
     let mut warnings = Vec::new();
-    // A new node, beside others that need operators already.
+    // A new node may still be unsealed by its token, while the others already need operators.
     let (new, settled): (UnsealStatuses<'_>, UnsealStatuses<'_>) =
         nodes.iter().partition(|(_, keys)| opens_by_token(keys));
     let nodes = if settled.is_empty() { nodes } else { &settled };
@@ -127,44 +130,44 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     warnings
 }
 
-/// How operators replace the keys.
-const REKEY: &str = "make new unseal keys: each operator runs symbolon ceremony rekey FILE, with the same file";
+/// The hint that explains how operators replace the unseal keys.
+const REKEY_HINT: &str = "make new unseal keys: each operator runs symbolon ceremony rekey FILE, with the same file";
 
-/// Says so if the holders of the keys are not the operators of today.
-fn changed(newest: &UnsealStatus, operators: &Operators) -> Option<String> {
+/// Returns a warning if the holders of the keys are not the current operators.
+fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<String> {
     let holds = |key: &[u8; 32]| newest.holders.iter().any(|holder| holder.key == key.as_slice());
-    let without = operators.list.iter().filter(|one| !holds(&one.key.fingerprint()));
-    let without: Vec<&str> = without.map(|one| one.name.as_str()).collect();
-    let in_force = |key: &[u8]| operators.list.iter().any(|one| one.key.fingerprint() == key);
-    let gone = newest.holders.iter().filter(|holder| !in_force(&holder.key));
-    let gone: Vec<&str> = gone.map(|holder| holder.name.as_str()).collect();
-    if without.is_empty() && gone.is_empty() {
+    let without = operators.list.iter().filter(|operator| !holds(&operator.key.fingerprint()));
+    let without: Vec<&str> = without.map(|operator| operator.name.as_str()).collect();
+    let in_force = |key: &[u8]| operators.list.iter().any(|operator| operator.key.fingerprint() == key);
+    let former = newest.holders.iter().filter(|holder| !in_force(&holder.key));
+    let former: Vec<&str> = former.map(|holder| holder.name.as_str()).collect();
+    if without.is_empty() && former.is_empty() {
         return None;
     }
-    let helping = newest.holders.len() - gone.len();
+    let helping = newest.holders.len() - former.len();
     if helping < usize::try_from(newest.needed).unwrap_or(usize::MAX) {
         return Some(format!(
-            "today's operators could not open the nodes after a power cut: {} of the {} needed have a share. Do not restart any node; {REKEY}",
+            "today's operators could not open the nodes after a power cut: {} of the {} needed have a share. Do not restart any node; {REKEY_HINT}",
             helping, newest.needed
         ));
     }
-    let (new, again): (Vec<&str>, Vec<&str>) = without.iter().partition(|name| !gone.contains(name));
-    let left = gone.iter().filter(|name| !again.contains(name)).copied();
+    let (new, rekeyed): (Vec<&str>, Vec<&str>) = without.iter().partition(|name| !former.contains(name));
+    let left = former.iter().filter(|name| !rekeyed.contains(name)).copied();
     let left = Vec::from_iter(left).join(" and ");
-    let mut why = Vec::new();
+    let mut reasons = Vec::new();
     if !new.is_empty() {
-        why.push(format!("{} cannot help to open the nodes yet", new.join(" and ")));
+        reasons.push(format!("{} cannot help to open the nodes yet", new.join(" and ")));
     }
-    if !again.is_empty() {
-        why.push(format!(
+    if !rekeyed.is_empty() {
+        reasons.push(format!(
             "the nodes know the earlier identity of {} alone",
-            again.join(" and ")
+            rekeyed.join(" and ")
         ));
     }
     if !left.is_empty() {
-        why.push(format!("{left} still can open them"));
+        reasons.push(format!("{left} still can open them"));
     }
-    Some(format!("{}: {REKEY}", why.join("; ")))
+    Some(format!("{}: {REKEY_HINT}", reasons.join("; ")))
 }
 
 #[cfg(test)]
@@ -208,10 +211,10 @@ mod tests {
     }
 
     fn keys(generation: u64, holders: &[&str], confirmed: &[&str]) -> UnsealStatus {
-        let holder = |one: &Operator| UnsealHolder {
-            name: one.name.clone(),
-            key: one.key.fingerprint().to_vec().into(),
-            confirmed: confirmed.contains(&one.name.as_str()),
+        let holder = |operator: &Operator| UnsealHolder {
+            name: operator.name.clone(),
+            key: operator.key.fingerprint().to_vec().into(),
+            confirmed: confirmed.contains(&operator.name.as_str()),
         };
         UnsealStatus {
             ceremony: vec![generation as u8; 32].into(),
@@ -236,10 +239,10 @@ mod tests {
 
     #[track_caller]
     fn expect(nodes: &[UnsealStatus], today: &[&str], expected: &[&str]) {
-        let told = warnings(&(1..).zip(nodes).collect(), &operators(today));
-        assert_eq!(told.len(), expected.len(), "{told:?}");
-        for (told, expected) in told.iter().zip(expected) {
-            assert!(told.contains(expected), "{expected} not in {told}");
+        let actual = warnings(&(1..).zip(nodes).collect(), &operators(today));
+        assert_eq!(actual.len(), expected.len(), "{actual:?}");
+        for (actual, expected) in actual.iter().zip(expected) {
+            assert!(actual.contains(expected), "{expected} not in {actual}");
         }
     }
 

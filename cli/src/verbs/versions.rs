@@ -1,4 +1,4 @@
-//! Versions of a secret: `delete` hides them, `undelete` shows them again, `destroy` destroys them for good.
+//! Versions of a secret: `delete` hides them, `undelete` restores them, and `destroy` erases them permanently.
 
 use symbolon_cli_common::failure::{DONE, local, usage};
 use symbolon_cli_common::output::{Record, say};
@@ -6,7 +6,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
 
-use crate::verbs::secrets::nothing_there;
+use crate::verbs::secrets::with_not_found_hint;
 use clap::{ArgGroup, Args};
 use std::io::{BufRead, IsTerminal, Write};
 use symbolon_client::{Error, Submitted};
@@ -27,8 +27,8 @@ pub(crate) struct VersionSelection {
 }
 
 impl VersionSelection {
-    /// The options, as a user writes them.
-    fn shown(&self) -> String {
+    /// Formats the selection as command-line options.
+    fn to_options(&self) -> String {
         let versions: Vec<String> = self.versions.iter().map(u64::to_string).collect();
         match self.all {
             true => "--all".to_owned(),
@@ -75,68 +75,72 @@ pub(crate) struct Destroy {
     waiting: symbolon_cli_common::waiting::Waiting,
 }
 
+/// Runs `delete`.
 pub(crate) async fn delete(delete: &Delete, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&delete.which.path)?;
     let client = connect(settings).await?;
-    let done = while_waiting("deleting", client.delete(path.as_str(), &delete.which.versions)).await;
-    told(
-        done,
+    let result = while_waiting("deleting", client.delete(path.as_str(), &delete.which.versions)).await;
+    report_result(
+        result,
         &path,
         &format!(
             "hidden from reads; symbolon undelete {path} {} brings them back unless they are destroyed",
-            delete.which.shown()
+            delete.which.to_options()
         ),
         settings,
     )
 }
 
+/// Runs `undelete`.
 pub(crate) async fn undelete(undelete: &Undelete, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&undelete.which.path)?;
     let client = connect(settings).await?;
-    let done = while_waiting("undeleting", client.undelete(path.as_str(), &undelete.which.versions)).await;
+    let result = while_waiting("undeleting", client.undelete(path.as_str(), &undelete.which.versions)).await;
     let what = match undelete.which.all {
         true => "all versions that are not destroyed can be read again",
         false => "can be read again",
     };
-    told(done, &path, what, settings)
+    report_result(result, &path, what, settings)
 }
 
+/// Runs `destroy`.
 pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&destroy.which.path)?;
     if !destroy.yes {
-        agreed(&path, &destroy.which)?;
+        confirm_destroy(&path, &destroy.which)?;
     }
     let client = destroy.waiting.connect(settings).await?;
     destroy
         .waiting
         .for_change(&client, (symbolon_client::Intent::Destroy, &path), &destroy.purpose)
         .await?;
-    let done = while_waiting("destroying", client.destroy(path.as_str(), &destroy.which.versions)).await;
-    told(
-        done,
+    let result = while_waiting("destroying", client.destroy(path.as_str(), &destroy.which.versions)).await;
+    report_result(
+        result,
         &path,
         "destroyed: no node releases a fragment of it again",
         settings,
     )
 }
 
-fn told(done: Result<Submitted, Error>, path: &Path, what: &str, settings: &Settings) -> Result<u8, Error> {
-    let done = done.map_err(|error| nothing_there(error, path))?;
-    say(what);
+/// Prints `message` and the log index if the change succeeded, and returns its error otherwise.
+fn report_result(result: Result<Submitted, Error>, path: &Path, message: &str, settings: &Settings) -> Result<u8, Error> {
+    let result = result.map_err(|error| with_not_found_hint(error, path))?;
+    say(message);
     settings.output.one(
         &Record::new()
             .with("path", path.to_string())
-            .with("log_index", done.index),
+            .with("log_index", result.index),
     )?;
     Ok(DONE)
 }
 
-/// Asks on a terminal; elsewhere `--yes` is needed.
-fn agreed(path: &Path, which: &VersionSelection) -> Result<(), Error> {
-    let refused = |why: &str| usage(why).next(format!("symbolon destroy {path} … --yes"));
+/// Asks for confirmation on a terminal. Without a terminal, `--yes` is required.
+fn confirm_destroy(path: &Path, which: &VersionSelection) -> Result<(), Error> {
+    let refusal = |message: &str| usage(message).next(format!("symbolon destroy {path} … --yes"));
     let (input, mut output) = (std::io::stdin(), std::io::stderr());
     if !input.is_terminal() {
-        return Err(refused("nothing was destroyed: nobody is there to be asked"));
+        return Err(refusal("nothing was destroyed: confirmation required, but standard input is not a terminal"));
     }
     let what = if which.all {
         "all versions".to_owned()
@@ -151,5 +155,5 @@ fn agreed(path: &Path, which: &VersionSelection) -> Result<(), Error> {
     if answer.trim() == path.as_str() {
         return Ok(());
     }
-    Err(refused("nothing was destroyed: that was not the path"))
+    Err(refusal("nothing was destroyed: that was not the path"))
 }

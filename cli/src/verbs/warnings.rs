@@ -1,4 +1,4 @@
-//! What an operator should look into, as the nodes' reports show it, each with the next step.
+//! Derives warnings for operators from the nodes' status reports, each with a next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,30 +11,31 @@ use symbolon_wire::v1::StatusReply;
 
 use super::status::{Answer, lost};
 
+/// A node's number with the status that it reported.
 type NodeStatus<'a> = (u16, &'a StatusReply);
 
-/// All warnings; `now_ms` is this machine's clock.
+/// Returns all warnings. `now_ms` is the time on this machine's clock.
 pub(crate) fn warnings(answers: &[Answer], now_ms: u64) -> Vec<String> {
-    let known: Vec<NodeStatus<'_>> = answers
+    let statuses: Vec<NodeStatus<'_>> = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
         .collect();
-    let mut warnings = silent(answers);
-    warnings.extend(idle(answers, &known));
-    warnings.extend(clocks(&known, now_ms));
-    warnings.extend(differences(&known));
-    for (node, status) in &known {
-        warnings.extend(of_node(*node, status));
+    let mut warnings = unreachable_warnings(answers);
+    warnings.extend(not_serving_warnings(answers, &statuses));
+    warnings.extend(clock_warnings(&statuses, now_ms));
+    warnings.extend(mismatch_warnings(&statuses));
+    for (node, status) in &statuses {
+        warnings.extend(node_warnings(*node, status));
     }
-    warnings.extend(moved(&known));
-    warnings.extend(next_roster(&known));
-    warnings.extend(copies(&known));
-    warnings.extend(histories(&known));
+    warnings.extend(moved_warnings(&statuses));
+    warnings.extend(next_roster_warning(&statuses));
+    warnings.extend(cloned_key_warnings(&statuses));
+    warnings.extend(divergence_warnings(&statuses));
     warnings
 }
 
-/// Nodes that give no answer.
-fn silent(answers: &[Answer]) -> Vec<String> {
+/// Returns warnings about nodes that do not answer.
+fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     let lost = lost(answers);
     let silent = answers
         .iter()
@@ -42,8 +43,8 @@ fn silent(answers: &[Answer]) -> Vec<String> {
         .filter_map(|(node, answer)| Some((node, answer.as_ref().err()?)));
     silent
         .map(|(node, error)| match (error.code, error.because.first()) {
-            (Code::Sealed, Some(why)) if why.starts_with(NO_ROOM) => {
-                format!("node {node} is sealed and cannot start: {why}; make room there, then operators unseal it")
+            (Code::Sealed, Some(cause)) if cause.starts_with(NO_ROOM) => {
+                format!("node {node} is sealed and cannot start: {cause}; make room there, then operators unseal it")
             }
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
             (Code::UnknownKey, _) => {
@@ -59,17 +60,17 @@ fn silent(answers: &[Answer]) -> Vec<String> {
         .collect()
 }
 
-/// Nodes that answer and do not serve.
-fn idle(answers: &[Answer], known: &[NodeStatus<'_>]) -> Vec<String> {
-    let applied = known.iter().map(|(_, status)| status.applied).max().unwrap_or(0);
+/// Returns warnings about nodes that answer but are not serving, or that lag behind.
+fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<String> {
+    let applied = statuses.iter().map(|(_, status)| status.applied).max().unwrap_or(0);
     let mut warnings = Vec::new();
-    for (node, status) in known {
+    for (node, status) in statuses {
         match status.state.as_str() {
             "serving" => {}
             "degraded" => warnings.push(format!("node {node} releases nothing: {}", status.reason)),
             state => {
-                let way_out = way_out(&status.reason, answers);
-                warnings.push(format!("node {node} is {state}: {}{way_out}", status.reason));
+                let recovery_advice = recovery_advice(&status.reason, answers);
+                warnings.push(format!("node {node} is {state}: {}{recovery_advice}", status.reason));
             }
         }
         if applied - status.applied > LAG_WARN {
@@ -79,19 +80,20 @@ fn idle(answers: &[Answer], known: &[NodeStatus<'_>]) -> Vec<String> {
     warnings
 }
 
-/// What to do about the nodes that a booted one waits for: it names them in its reason, such as "waiting for an answer of node
-/// 1 and 3". The gentlest way comes first, and a node that answers here is not given up.
-fn way_out(reason: &str, answers: &[Answer]) -> String {
+/// Returns advice about the nodes that a restarted node waits for. It names them in its reason, such as "waiting for an
+/// answer of node 1 and 3". The least drastic remedy comes first, and giving up is never suggested for a node that
+/// answers here.
+fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let awaited = awaited(reason);
     let silent = |node: &&u16| {
         let found = answers.iter().find(|(other, _)| other == *node);
         found.is_some_and(|(_, answer)| matches!(answer, Err(error) if error.code != Code::Sealed))
     };
-    let there = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
+    let answering = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
     let nodes = |nodes: Vec<&u16>| Vec::from_iter(nodes.into_iter().map(u16::to_string));
-    let (silent, there) = (
+    let (silent, answering) = (
         nodes(awaited.iter().filter(silent).collect()),
-        nodes(awaited.iter().filter(there).collect()),
+        nodes(awaited.iter().filter(answering).collect()),
     );
     let needed = answers.len() / 2 + 1;
     if !silent.is_empty() && answers.len() - silent.len().min(answers.len()) < needed {
@@ -107,15 +109,16 @@ fn way_out(reason: &str, answers: &[Answer]) -> String {
             Vec::from_iter(lost).join(" and ")
         );
     }
-    match there.is_empty() {
+    match answering.is_empty() {
         true => String::new(),
         false => format!(
             ", which answers here: if this lasts, look at the network (UDP) between them, and at the log of node {}",
-            there.join(" and ")
+            answering.join(" and ")
         ),
     }
 }
 
+/// Extracts the numbers of the awaited nodes from a booting node's reason.
 fn awaited(reason: &str) -> Vec<u16> {
     let nodes = reason
         .strip_prefix("waiting for ")
@@ -125,18 +128,18 @@ fn awaited(reason: &str) -> Vec<u16> {
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
-/// Clocks that are off, and log time that is still where they were. The nodes' clocks and this machine's decide together which one
-/// is off.
-fn clocks(known: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
+/// Returns warnings about wrong clocks, and about log time that is still ahead because of them. The nodes' clocks and
+/// this machine's clock together decide which one is wrong.
+fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (node, apart) in odd_clocks(known, now_ms) {
-        let status = known.iter().find(|(other, _)| *other == node).map(|(_, status)| status);
-        // It names the clock itself.
+    for (node, apart) in skewed_clocks(statuses, now_ms) {
+        let status = statuses.iter().find(|(other, _)| *other == node).map(|(_, status)| status);
+        // A degraded node already names its clock as the reason.
         if status.is_some_and(|status| status.state != "degraded") {
             warnings.push(format!("the clock of node {node} is {apart}: set it (NTP)"));
         }
     }
-    let ahead = known.iter().find(|(_, status)| {
+    let ahead = statuses.iter().find(|(_, status)| {
         let ahead_ms = status.log_time_ms.saturating_sub(status.clocks_ms);
         status.clocks_ms != 0 && ahead_ms > ms(CLOCK_APART_FAIL)
     });
@@ -150,75 +153,77 @@ fn clocks(known: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     warnings
 }
 
-/// Nodes whose clocks differ from most others, and how. Earlier builds do not show theirs.
-pub(super) fn odd_clocks(known: &[NodeStatus<'_>], now_ms: u64) -> BTreeMap<u16, String> {
-    let shown = known.iter().filter(|(_, status)| status.clock_ms != 0);
-    let mut times: Vec<u64> = shown.clone().map(|(_, status)| status.clock_ms).collect();
-    // Between two nodes, this machine decides.
+/// Returns the nodes whose clocks differ from the majority, each with a description of the offset. Earlier builds do
+/// not report their clocks.
+pub(super) fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMap<u16, String> {
+    let reporting = statuses.iter().filter(|(_, status)| status.clock_ms != 0);
+    let mut times: Vec<u64> = reporting.clone().map(|(_, status)| status.clock_ms).collect();
+    // With an even number of nodes, this machine's clock breaks the tie.
     if times.len().is_multiple_of(2) {
         times.push(now_ms);
     }
     times.sort_unstable();
-    let Some(right_ms) = times.get(times.len() / 2).copied() else {
+    let Some(median_ms) = times.get(times.len() / 2).copied() else {
         return BTreeMap::new();
     };
-    let odd = shown.filter(|(_, status)| status.clock_ms.abs_diff(right_ms) > ms(CLOCK_APART_FAIL));
+    let odd = reporting.filter(|(_, status)| status.clock_ms.abs_diff(median_ms) > ms(CLOCK_APART_FAIL));
     odd.map(|(node, status)| {
-        let way = if status.clock_ms > right_ms { "ahead" } else { "behind" };
-        (*node, format!("{} s {way}", status.clock_ms.abs_diff(right_ms) / 1000))
+        let way = if status.clock_ms > median_ms { "ahead" } else { "behind" };
+        (*node, format!("{} s {way}", status.clock_ms.abs_diff(median_ms) / 1000))
     })
     .collect()
 }
 
-/// What should be the same on all nodes.
-fn differences(known: &[NodeStatus<'_>]) -> Vec<String> {
+/// Returns warnings about values that should be the same on all nodes but are not.
+fn mismatch_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
-    // One that boots has none yet.
-    let led: Vec<NodeStatus<'_>> = known.iter().copied().filter(|(_, status)| status.leader != 0).collect();
-    differ(&led, "leader", |status| status.leader.to_string(), &mut warnings);
-    differ(
-        known,
+    // A node that is booting has no leader yet.
+    let led: Vec<NodeStatus<'_>> = statuses.iter().copied().filter(|(_, status)| status.leader != 0).collect();
+    warn_if_different(&led, "leader", |status| status.leader.to_string(), &mut warnings);
+    warn_if_different(
+        statuses,
         "roster version",
         |status| status.roster_version.to_string(),
         &mut warnings,
     );
     // Policies are log entries: a node that has not applied them yet lags, but does not differ.
-    let highest = known.iter().map(|(_, status)| status.applied).max().unwrap_or(0);
-    let up_to_date: Vec<NodeStatus<'_>> = known
+    let highest = statuses.iter().map(|(_, status)| status.applied).max().unwrap_or(0);
+    let up_to_date: Vec<NodeStatus<'_>> = statuses
         .iter()
         .copied()
         .filter(|(_, status)| status.applied == highest)
         .collect();
-    differ(
+    warn_if_different(
         &up_to_date,
         "policy version",
         |status| status.policy_version.to_string(),
         &mut warnings,
     );
-    differ(known, "software", |status| status.software.clone(), &mut warnings);
-    differ(
-        known,
+    warn_if_different(statuses, "software", |status| status.software.clone(), &mut warnings);
+    warn_if_different(
+        statuses,
         "the highest feature level that their builds know",
         |status| status.build_level.to_string(),
         &mut warnings,
     );
-    differ(known, "TLS group", |status| status.tls_group.clone(), &mut warnings);
+    warn_if_different(statuses, "TLS group", |status| status.tls_group.clone(), &mut warnings);
     warnings
 }
 
-fn differ(known: &[NodeStatus<'_>], what: &str, of: impl Fn(&StatusReply) -> String, warnings: &mut Vec<String>) {
-    let Some((_, first)) = known.first() else { return };
-    if known.iter().any(|(_, status)| of(status) != of(first)) {
-        let each: Vec<String> = known
+/// Adds a warning if the nodes report different values for the property `what`.
+fn warn_if_different(statuses: &[NodeStatus<'_>], what: &str, value_of: impl Fn(&StatusReply) -> String, warnings: &mut Vec<String>) {
+    let Some((_, first)) = statuses.first() else { return };
+    if statuses.iter().any(|(_, status)| value_of(status) != value_of(first)) {
+        let each: Vec<String> = statuses
             .iter()
-            .map(|(node, status)| format!("node {node}: {}", of(status)))
+            .map(|(node, status)| format!("node {node}: {}", value_of(status)))
             .collect();
         warnings.push(format!("the nodes differ in {what} ({})", each.join(", ")));
     }
 }
 
-/// What one node reports of itself and of others.
-fn of_node(node: u16, status: &StatusReply) -> Vec<String> {
+/// Returns warnings about what one node reports about itself and about others.
+fn node_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let mut warnings = Vec::new();
     for excluded in &status.excluded {
         warnings.push(format!(
@@ -232,22 +237,22 @@ fn of_node(node: u16, status: &StatusReply) -> Vec<String> {
         ));
     }
     warnings.extend(audit_faults(node, status));
-    warnings.extend(fragments(node, status));
+    warnings.extend(fragment_warnings(node, status));
     if status.token.contains("software") {
         warnings.push(format!("node {node} keeps its keys in files: for development only"));
     }
     warnings
 }
 
-/// Fragments that a node lacks, or cannot prove.
-fn fragments(node: u16, status: &StatusReply) -> Vec<String> {
+/// Returns warnings about fragments that a node lacks or cannot prove.
+fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let mut warnings = Vec::new();
-    let (all, missing) = (status.fragments, status.fragments_missing);
-    if missing > 0 && all > 0 {
-        let held = grouped(all.saturating_sub(missing));
-        let all = grouped(all);
+    let (total, missing) = (status.fragments, status.fragments_missing);
+    if missing > 0 && total > 0 {
+        let held = grouped(total.saturating_sub(missing));
+        let total = grouped(total);
         warnings.push(format!(
-            "node {node} has {held} of {all} fragments; the others give it the rest. Keep them running meanwhile. If the number stays: \
+            "node {node} has {held} of {total} fragments; the others give it the rest. Keep them running meanwhile. If the number stays: \
              symbolon list --lost-fragments"
         ));
     } else if missing > 0 {
@@ -274,7 +279,7 @@ fn fragments(node: u16, status: &StatusReply) -> Vec<String> {
     warnings
 }
 
-/// The faults of audit logs that a node reports, of its own and of others'.
+/// Returns the faults that a node reports in its own audit log and in the logs of others.
 pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     let mut faults = Vec::new();
     if !status.audit_fault.is_empty() {
@@ -289,22 +294,22 @@ pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     faults
 }
 
-/// Nodes that others find only elsewhere than the roster says.
-fn moved(known: &[NodeStatus<'_>]) -> Vec<String> {
-    let moved: BTreeSet<u32> = known
+/// Returns warnings about nodes that the others reach only at a different address than the roster's.
+fn moved_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
+    let moved: BTreeSet<u32> = statuses
         .iter()
         .flat_map(|(_, status)| &status.moved)
-        .map(|one| one.node)
+        .map(|moved_node| moved_node.node)
         .collect();
-    let told = |node: u32| {
+    let warning = |node: u32| {
         format!("node {node} has moved, and programs may look for it at its old address: symbolon node move")
     };
-    moved.into_iter().map(told).collect()
+    moved.into_iter().map(warning).collect()
 }
 
-/// The next roster, while nodes have not signed it.
-fn next_roster(known: &[NodeStatus<'_>]) -> Option<String> {
-    let waiting = known.iter().filter(|(_, status)| status.successor != 0);
+/// Returns a warning while nodes have not yet signed the next roster.
+fn next_roster_warning(statuses: &[NodeStatus<'_>]) -> Option<String> {
+    let waiting = statuses.iter().filter(|(_, status)| status.successor != 0);
     let (_, status) = waiting.max_by_key(|(_, status)| (status.successor, status.applied))?;
     let unsigned: Vec<String> = status.unsigned.iter().map(u32::to_string).collect();
     Some(format!(
@@ -314,23 +319,23 @@ fn next_roster(known: &[NodeStatus<'_>]) -> Option<String> {
     ))
 }
 
-/// Nodes whose keys a second process has used.
-fn copies(known: &[NodeStatus<'_>]) -> Vec<String> {
-    let copied: BTreeSet<u32> = known.iter().flat_map(|(_, status)| &status.copies).copied().collect();
-    let told = |node: u32| {
+/// Returns warnings about nodes whose keys a second process has used.
+fn cloned_key_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
+    let copied: BTreeSet<u32> = statuses.iter().flat_map(|(_, status)| &status.copies).copied().collect();
+    let warning = |node: u32| {
         format!(
             "within the last hour, a second process with the keys of node {node} was refused: end it, and find out who copied disk \
              and token"
         )
     };
-    copied.into_iter().map(told).collect()
+    copied.into_iter().map(warning).collect()
 }
 
-/// Two nodes with different chain values at one index: this must never happen.
-fn histories(known: &[NodeStatus<'_>]) -> Vec<String> {
+/// Returns warnings about nodes with different chain values or states at the same index, which must never happen.
+fn divergence_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (at, (node, status)) in known.iter().enumerate() {
-        for (other, others) in known.iter().skip(at + 1) {
+    for (at, (node, status)) in statuses.iter().enumerate() {
+        for (other, others) in statuses.iter().skip(at + 1) {
             if status.applied == others.applied && status.chain != others.chain {
                 warnings.push(format!(
                     "nodes {node} and {other} show different histories at entry {}",
@@ -374,7 +379,7 @@ mod tests {
         (node, Err(Error::new(code, "no answer in time")))
     }
 
-    fn told(answers: &[Answer]) -> String {
+    fn warning_text(answers: &[Answer]) -> String {
         warnings(answers, NOW_MS).join("\n")
     }
 
@@ -385,7 +390,7 @@ mod tests {
             (2, Ok(serving(9, b"a"))),
             (3, Ok(serving(8, b"b"))),
         ];
-        assert_eq!(told(&answers), "");
+        assert_eq!(warning_text(&answers), "");
     }
 
     #[test]
@@ -397,7 +402,7 @@ mod tests {
         odd.audit_forks = vec![3];
         odd.copies = vec![3];
         odd.audit_fault = "node 1 cosigned a checkpoint over 9 entries; this log has 7".into();
-        let text = told(&[(1, Ok(serving(10_000, b"a"))), (2, Ok(odd)), (3, Ok(serving(1, b"c")))]);
+        let text = warning_text(&[(1, Ok(serving(10_000, b"a"))), (2, Ok(odd)), (3, Ok(serving(1, b"c")))]);
         for expected in [
             "nodes 1 and 2 show different histories",
             "node 3 is 9999 entries behind",
@@ -436,7 +441,7 @@ mod tests {
             "{text:?}"
         );
         let marked = |mark, root| (1, Ok(node(2, mark, root)));
-        assert_eq!(told(&[marked(8, b"a"), marked(9, b"b")]), "", "one is later");
+        assert_eq!(warning_text(&[marked(8, b"a"), marked(9, b"b")]), "", "one is later");
     }
 
     #[test]
@@ -452,17 +457,17 @@ mod tests {
                 }),
             )
         };
-        let text = told(&[silent(1, Code::Timeout), waiting(), (3, Ok(serving(9, b"a")))]);
+        let text = warning_text(&[silent(1, Code::Timeout), waiting(), (3, Ok(serving(9, b"a")))]);
         let at = |what: &str| text.find(what).unwrap_or_else(|| panic!("{what} not in\n{text}"));
         assert!(at("start node 1;") < at("symbolon operator override 1\n"));
         assert!(at("symbolon operator override 1\n") < at("symbolon operator lost 1"));
         assert!(!text.contains("lost 3"), "{text}");
-        let text = told(&[(1, Ok(serving(9, b"a"))), waiting(), (3, Ok(serving(9, b"a")))]);
+        let text = warning_text(&[(1, Ok(serving(9, b"a"))), waiting(), (3, Ok(serving(9, b"a")))]);
         assert!(
             text.contains("which answers here") && !text.contains("operator lost"),
             "{text}"
         );
-        let text = told(&[silent(1, Code::Sealed), waiting(), silent(3, Code::Sealed)]);
+        let text = warning_text(&[silent(1, Code::Sealed), waiting(), silent(3, Code::Sealed)]);
         assert!(
             text.contains("ceremony unseal") && !text.contains("operator lost"),
             "{text}"
@@ -472,7 +477,7 @@ mod tests {
     #[test]
     fn operators_are_not_asked_to_unseal_a_node_that_cannot_start() {
         let full = Error::new(Code::Sealed, "node 1 is sealed").because(format!("{NO_ROOM}: 3 MiB are free"));
-        let text = told(&[(1, Err(full))]);
+        let text = warning_text(&[(1, Err(full))]);
         assert!(
             text.contains("make room there") && !text.contains("ceremony unseal"),
             "{text}"
@@ -493,7 +498,7 @@ mod tests {
             )
         };
         for wrong_ms in [NOW_MS + 10 * HOUR_MS, 0x1000, NOW_MS - HOUR_MS] {
-            let text = told(&[
+            let text = warning_text(&[
                 clock(1, "booting", wrong_ms),
                 clock(2, "serving", NOW_MS),
                 clock(3, "serving", NOW_MS + 900),
@@ -503,7 +508,7 @@ mod tests {
                 !text.contains("clock of node 2") && !text.contains("clock of node 3"),
                 "{text}"
             );
-            let two = told(&[clock(1, "booting", wrong_ms), clock(2, "serving", NOW_MS)]);
+            let two = warning_text(&[clock(1, "booting", wrong_ms), clock(2, "serving", NOW_MS)]);
             assert!(
                 two.contains("clock of node 1") && !two.contains("clock of node 2"),
                 "{two}"
@@ -517,7 +522,7 @@ mod tests {
             log_time_ms: NOW_MS + HOUR_MS,
             ..serving(9, b"a")
         };
-        let text = told(&[(1, Ok(ahead))]);
+        let text = warning_text(&[(1, Ok(ahead))]);
         assert!(text.contains("log time is ahead") && text.contains("--ttl"), "{text}");
     }
 
@@ -528,7 +533,7 @@ mod tests {
             unsigned: vec![4, 5],
             ..serving(9, b"a")
         };
-        let text = told(&[(1, Ok(status))]);
+        let text = warning_text(&[(1, Ok(status))]);
         assert!(
             text.starts_with("roster 2 waits for the signature of node 4 and 5"),
             "{text}"
@@ -545,7 +550,7 @@ mod tests {
                 wrong_parts: wrong_parts.to_vec(),
                 ..serving(9, b"a")
             };
-            told(&[(3, Ok(status))])
+            warning_text(&[(3, Ok(status))])
         };
         assert_eq!(with(0, 0, &[]), "");
         assert!(with(5_900, 0, &[]).starts_with("node 3 has 6,100 of 12,000 fragments; the others give it the rest"));

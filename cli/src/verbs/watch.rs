@@ -1,4 +1,4 @@
-//! `watch`: one line for each change of a secret, or of those in a folder, as it happens.
+//! `watch`: prints one line for each change of a secret, or of the secrets in a folder, as it happens.
 
 use std::io;
 use std::process::Stdio;
@@ -40,30 +40,31 @@ pub(crate) struct Watch {
     run: Option<String>,
 }
 
+/// Runs `watch`.
 pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Error> {
     if settings.output.format == Format::Yaml {
         return Err(
-            symbolon_cli_common::failure::usage("a watch has no end, and so is no YAML document").next("-o json"),
+            symbolon_cli_common::failure::usage("a watch has no end, so it cannot be a YAML document").next("-o json"),
         );
     }
-    let mut path = target(&watch.path)?;
+    let mut path = parse_watch_path(&watch.path)?;
     let mut interrupted = interrupts()?;
     let client = connect_for_long(settings).await?;
     if !path.ends_with('/') && is_folder(&client, &path).await {
         path.push('/');
     }
     if let Some(after) = watch.after {
-        not_ahead(&client, after).await?;
+        check_position_reached(&client, after).await?;
     }
     let mut watching = while_waiting("connecting", client.watch(&path, watch.after)).await?;
     if watch.after.is_none() {
         say(&format!("watching {path} from position {} on", watching.position()));
     }
-    let ended = tokio::select! {
-        ended = tell(&mut watching, watch.run.as_deref(), settings) => ended.map(Some),
-        () = interrupted.came() => Ok(None),
+    let outcome = tokio::select! {
+        outcome = print_changes(&mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
+        () = interrupted.wait() => Ok(None),
     };
-    let position = match &ended {
+    let position = match &outcome {
         Err(error) if error.code == Code::TooFarBehind => None,
         Ok(Some(unread)) => Some(*unread),
         _ => Some(watching.position()),
@@ -71,11 +72,11 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     if let Some(position) = position {
         say(&format!("stopped; to resume: symbolon watch {path} --after {position}"));
     }
-    ended.map(|_| DONE)
+    outcome.map(|_| DONE)
 }
 
-/// Refuses a position that the log has not reached: nothing would be reported until then.
-async fn not_ahead(client: &Client, after: u64) -> Result<(), Error> {
+/// Rejects a position that the log has not reached, because nothing would be reported until then.
+async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error> {
     let answers = client.status().await;
     let accepted = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     match accepted.map(|status| status.accepted).max() {
@@ -86,7 +87,7 @@ async fn not_ahead(client: &Client, after: u64) -> Result<(), Error> {
     }
 }
 
-/// Whether this is a folder and not a secret. If the user may not know, the path counts as a secret.
+/// Returns whether the path is a folder and not a secret. If the user may not look, the path counts as a secret.
 async fn is_folder(client: &Client, path: &str) -> bool {
     let missing = client
         .metadata(path)
@@ -99,8 +100,8 @@ async fn is_folder(client: &Client, path: &str) -> bool {
             .is_ok_and(|page| !page.entries.is_empty())
 }
 
-/// Prints changes until the reader is gone; returns the position before the first line that was not read.
-async fn tell(watching: &mut Watching, run: Option<&str>, settings: &Settings) -> Result<u64, Error> {
+/// Prints changes until the reader closes the pipe. Returns the position before the first line that was not read.
+async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Settings) -> Result<u64, Error> {
     loop {
         let before = watching.position();
         let change = watching.next().await?;
@@ -108,29 +109,30 @@ async fn tell(watching: &mut Watching, run: Option<&str>, settings: &Settings) -
             return Ok(before);
         }
         if let (Some(line), ChangeKind::Put) = (run, change.kind) {
-            run_line(line).await?;
+            run_shell_command(line).await?;
         }
     }
 }
 
-/// Runs the user's command; standard output stays that of the watch. If it fails, the next change may still succeed.
-async fn run_line(line: &str) -> Result<(), Error> {
+/// Runs the user's command, whose output goes to standard error because standard output belongs to the watch. A failure
+/// is only a warning, because the next run may succeed.
+async fn run_shell_command(line: &str) -> Result<(), Error> {
     let mut shell = tokio::process::Command::new("/bin/sh");
-    let ended = shell
+    let status = shell
         .args(["-c", line])
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .status()
         .await;
-    let ended = ended.map_err(|error| local(format!("/bin/sh: {error}")))?;
-    if !ended.success() {
-        say(&format!("warning: the command failed ({ended}): {line}"));
+    let status = status.map_err(|error| local(format!("/bin/sh: {error}")))?;
+    if !status.success() {
+        say(&format!("warning: the command failed ({status}): {line}"));
     }
     Ok(())
 }
 
-/// The path to watch; a slash at its end means a folder.
-fn target(text: &str) -> Result<String, Error> {
+/// Parses the path to watch. A trailing slash means a folder.
+fn parse_watch_path(text: &str) -> Result<String, Error> {
     match text.strip_suffix('/') {
         Some("") => Ok("/".to_owned()),
         Some(folder) => Ok(format!("{}/", secret_path(folder)?)),
@@ -138,6 +140,7 @@ fn target(text: &str) -> Result<String, Error> {
     }
 }
 
+/// Returns the output record for a change.
 fn record(change: &Change) -> Record {
     let numbers = |numbers: &[u64]| Value::from(numbers.to_vec());
     Record::new()
@@ -148,14 +151,14 @@ fn record(change: &Change) -> Record {
         .with("destroyed", numbers(&change.destroyed))
 }
 
-/// For people: `4711  put       prod/stripe/key  version 3`.
+/// Formats a change for people: `4711  put       prod/stripe/key  version 3`.
 fn line(change: &Change) -> String {
     let numbers = |numbers: &[u64]| numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let mut line = format!("{:<8}  {:<8}  {}", change.index, change.kind.name(), change.path);
     match (change.kind, change.versions.as_slice()) {
         (ChangeKind::Metadata, versions) => line.push_str(&format!("  metadata version {}", numbers(versions))),
         (_, []) => {}
-        (_, [one]) => line.push_str(&format!("  version {one}")),
+        (_, [version]) => line.push_str(&format!("  version {version}")),
         (_, versions) => line.push_str(&format!("  versions {}", numbers(versions))),
     }
     if !change.destroyed.is_empty() {
@@ -164,9 +167,10 @@ fn line(change: &Change) -> String {
     line
 }
 
-/// SIGINT and SIGTERM.
+/// The signal streams for SIGINT and SIGTERM.
 struct Interrupts([tokio::signal::unix::Signal; 2]);
 
+/// Installs the handlers for SIGINT and SIGTERM.
 fn interrupts() -> Result<Interrupts, Error> {
     use tokio::signal::unix::{SignalKind, signal};
     let received = |kind| signal(kind).map_err(|error| local(format!("signals cannot be received: {error}")));
@@ -177,7 +181,8 @@ fn interrupts() -> Result<Interrupts, Error> {
 }
 
 impl Interrupts {
-    async fn came(&mut self) {
+    /// Waits until one of the signals arrives.
+    async fn wait(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -223,10 +228,10 @@ mod tests {
 
     #[test]
     fn a_folder_is_named_with_a_slash_and_errors_name_what_is_wrong() {
-        assert_eq!(target("prod/").ok().as_deref(), Some("prod/"));
-        assert_eq!(target("/").ok().as_deref(), Some("/"));
-        assert_eq!(target("prod/key").ok().as_deref(), Some("prod/key"));
-        let wrong = target("prod//").unwrap_err();
+        assert_eq!(parse_watch_path("prod/").ok().as_deref(), Some("prod/"));
+        assert_eq!(parse_watch_path("/").ok().as_deref(), Some("/"));
+        assert_eq!(parse_watch_path("prod/key").ok().as_deref(), Some("prod/key"));
+        let wrong = parse_watch_path("prod//").unwrap_err();
         assert!(
             wrong.code == Code::BadPath && wrong.message.contains("'prod/'"),
             "{wrong}"

@@ -10,8 +10,8 @@ use symbolon_wire::v1;
 use super::scope::Scope;
 use crate::verbs::access::{TENANT, rules};
 
-/// A new policy, and the active policies.
-pub(super) struct Review<'a> {
+/// A comparison of a new policy with the active policies, which finds conflicts about approvals.
+pub(super) struct ApprovalReview<'a> {
     pub(super) policies: &'a PolicySet,
     /// The name of the new policy's file, which replaces a file of the same name.
     pub(super) file: &'a str,
@@ -20,28 +20,28 @@ pub(super) struct Review<'a> {
     pub(super) scopes: &'a [Scope],
 }
 
-impl Review<'_> {
+impl ApprovalReview<'_> {
     /// Returns warnings for a policy without `--if-approved-by`: where the holder has needed an approval so far.
     pub(super) fn without_approval(&self) -> Result<BTreeSet<String>, Error> {
-        let named = self.policies.names().filter_map(|name| match name.kind {
+        let named_paths = self.policies.names().filter_map(|name| match name.kind {
             "Secret" => Some(name.id),
             "Folder" => Some(format!("{}/any", name.id)),
             _ => None,
         });
         let mut secrets: BTreeSet<String> = self.scopes.iter().map(Scope::example).collect();
-        secrets.extend(named.filter(|path| self.scopes.iter().any(|scope| scope.contains(path))));
+        secrets.extend(named_paths.filter(|path| self.scopes.iter().any(|scope| scope.contains(path))));
 
         let mut warnings = BTreeSet::new();
         for path in secrets {
             let mut guards = self.other_policies(self.holder, Action::Read, &path)?;
             guards.retain(|policy| self.policies.asking_for_approvals().any(|asking| asking == policy));
             match guards.iter().find(|policy| policy.effect == Effect::Forbid) {
-                Some(forbid) => drop(warnings.insert(format!("{} still requires an approval", place(forbid)))),
+                Some(forbid) => drop(warnings.insert(format!("{} still requires an approval", location(forbid)))),
                 None => warnings.extend(guards.iter().map(|permit| {
                     format!(
                         "{} required an approval, and this policy does not. To keep the requirement, run the \
                          symbolon allow --if-approved-by for that path again",
-                        place(permit)
+                        location(permit)
                     )
                 })),
             }
@@ -69,11 +69,11 @@ impl Review<'_> {
             ));
         }
         for path in self.scopes.iter().map(Scope::example) {
-            for permit in self.plain_permits(self.holder, Action::Read, &path)? {
+            for permit in self.permits_without_approval(self.holder, Action::Read, &path)? {
                 warnings.insert(format!("{permit} no longer lets it read there without an approval"));
             }
             for person in &outsiders {
-                for permit in self.plain_permits(person, Action::Approve, &path)? {
+                for permit in self.permits_without_approval(person, Action::Approve, &path)? {
                     warnings.insert(format!("{permit} may let people outside {group} approve it too"));
                 }
             }
@@ -81,15 +81,16 @@ impl Review<'_> {
         Ok(warnings)
     }
 
-    /// Returns the places of the other policies that permit this without an approval.
-    fn plain_permits(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<String>, Error> {
+    /// Returns the locations of the other policies that permit the action without an approval.
+    fn permits_without_approval(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<String>, Error> {
         let mut permits = self.other_policies(principal, action, path)?;
         permits.retain(|policy| {
             policy.effect == Effect::Permit && self.policies.asking_for_approvals().all(|asking| asking != policy)
         });
-        Ok(permits.iter().map(place).collect())
+        Ok(permits.iter().map(location).collect())
     }
 
+    /// Returns the policies outside the new policy's file that apply to this request.
     fn other_policies(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<PolicyRef>, Error> {
         let secret = Resource::Secret { tenant: TENANT, path };
         let applying = rules(self.policies, principal, action, Some(secret))?;
@@ -98,6 +99,7 @@ impl Review<'_> {
     }
 }
 
-fn place(policy: &PolicyRef) -> String {
+/// Formats the location of a policy as `file:line`.
+fn location(policy: &PolicyRef) -> String {
     format!("{}:{}", policy.file, policy.line)
 }

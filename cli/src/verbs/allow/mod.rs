@@ -1,4 +1,5 @@
-//! `allow`: writes a policy for an agent, or for the jobs of a platform, into the team's folder, and puts it in force.
+//! `allow`: writes a policy for an agent, or for the jobs of an OIDC issuer, into the team's policy directory, and
+//! applies it.
 
 mod approvals;
 mod scope;
@@ -26,14 +27,14 @@ use super::agent::find;
 use super::forks;
 use super::issuer;
 use super::made_policies::PolicyChange;
-use crate::platforms::{COMMON_PLACES, Platform, Whom, whom};
+use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, whom};
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
 use crate::verbs::policy::in_force;
-use approvals::Review;
+use approvals::ApprovalReview;
 use scope::Scope;
 
-/// How files begin that this command may replace.
-const MADE_BY: &str = "// Made by: symbolon allow ";
+/// The header that marks the files which this command generated and may replace.
+const GENERATED_HEADER: &str = "// Made by: symbolon allow ";
 
 #[derive(Debug, Args)]
 #[command(
@@ -84,18 +85,20 @@ pub(crate) struct Allow {
     saving: Saving,
 }
 
-/// Whom a policy is for.
+/// The agent or job to which a policy applies.
 struct Subject {
-    /// For people: an agent's name, or platform and job.
-    shown: String,
-    /// How the file's name begins.
+    /// The name for messages: an agent's name, or the issuer and the job.
+    display_name: String,
+    /// The prefix of the policy's file name.
     label: String,
-    whom: Whom,
-    /// The policy's scope and conditions that say so.
+    /// The name and the identifying claims of the agent or job.
+    whom: SubjectClaims,
+    /// The principal part of the policy's scope. Together with `conditions`, it selects this subject.
     scope: String,
     conditions: Vec<String>,
 }
 
+/// Runs `allow`.
 pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Error> {
     let expires_ms = allow.expires.ms()?;
     let client = connect(settings).await?;
@@ -104,8 +107,8 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         .split_once(':')
         .filter(|_| !allow.whom.starts_with("spiffe://"))
     {
-        Some((platform, who)) => jobs(allow, &client, platform, who).await?,
-        None => agent(allow, &client).await?,
+        Some((platform, who)) => job_subject(allow, &client, platform, who).await?,
+        None => agent_subject(allow, &client).await?,
     };
     let name = allow.file_name(&subject);
     let current = while_waiting("asking for the current policies", client.policies()).await?;
@@ -125,8 +128,8 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         warnings
             .insert("so far this needed an approval, and now it needs none; --if-approved-by keeps that".to_owned());
     }
-    let made = PolicyChange::new(&allow.policies, current, vec![(name, text)])?;
-    say(&made.differences());
+    let policy_change = PolicyChange::new(&allow.policies, current, vec![(name, text)])?;
+    say(&policy_change.differences());
     for warning in warnings {
         say(&format!(
             "warning: {}",
@@ -136,26 +139,26 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     if allow.dry_run {
         return Ok(DONE);
     }
-    made.may_write(MADE_BY)?;
+    policy_change.check_overwritable(GENERATED_HEADER)?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;
     let record = Record::new()
         .with("who", subject.whom.name)
-        .with("policy", made.paths())
+        .with("policy", policy_change.paths())
         .with("expires", time(expires_ms));
-    let next = made.next();
+    let next = policy_change.next();
     let change = |payload| SignedChange {
         signatures_needed: operators.policy_signatures,
         done: format!(
             "{} may read {} until {}",
-            subject.shown,
-            allow.what(),
+            subject.display_name,
+            allow.describe_access(),
             until(expires_ms)
         ),
         record,
         next,
         payload,
     };
-    made.put_in_force(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
+    policy_change.write_and_submit(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
         .await
 }
 
@@ -169,11 +172,11 @@ async fn approval_warnings(
 ) -> Result<BTreeSet<String>, Error> {
     let principals = while_waiting("asking for principals", client.principals()).await?;
     let principals = principals.principals;
-    // Jobs are not among them, and get no approvals.
+    // Jobs are not registered principals, and get no approvals.
     let Some(holder) = principals.iter().find(|principal| principal.name == subject.whom.name) else {
         return Ok(BTreeSet::new());
     };
-    let review = Review {
+    let review = ApprovalReview {
         policies: &in_force(current)?,
         file,
         holder,
@@ -185,40 +188,40 @@ async fn approval_warnings(
     }
 }
 
-/// A registered principal. The policy names its id too, because a name can go to another one.
-async fn agent(allow: &Allow, client: &Client) -> Result<Subject, Error> {
-    let of_jobs = [&allow.branch, &allow.tag, &allow.environment]
+/// Returns the subject for a registered principal. The policy also names its id, because a name can be reassigned.
+async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error> {
+    let has_job_options = [&allow.branch, &allow.tag, &allow.environment]
         .into_iter()
         .any(Option::is_some);
-    if of_jobs || !allow.claims.is_empty() || allow.also_by_outsiders {
+    if has_job_options || !allow.claims.is_empty() || allow.also_by_outsiders {
         return Err(usage("these options are for jobs: name the platform and the job")
             .next("symbolon allow github:acme/shop --read PATH --expires 90d"));
     }
-    let found = find(client, &allow.whom).await.map_err(|error| match error.code {
+    let principal = find(client, &allow.whom).await.map_err(|error| match error.code {
         Code::NotFound => usage(error.message.clone())
             .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
         _ => error,
     })?;
 
-    let mut kind = PrincipalKind::from_number(found.kind)
+    let mut kind = PrincipalKind::from_number(principal.kind)
         .map_or("unknown", PrincipalKind::name)
         .to_owned();
     kind.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-    let id = hex::encode(&found.id);
+    let id = hex::encode(&principal.id);
     Ok(Subject {
-        shown: allow.whom.clone(),
-        label: found.name.rsplit('/').next().unwrap_or_default().to_owned(),
-        scope: format!("principal == {kind}::{}", quoted(&found.name)?),
+        display_name: allow.whom.clone(),
+        label: principal.name.rsplit('/').next().unwrap_or_default().to_owned(),
+        scope: format!("principal == {kind}::{}", cedar_string(&principal.name)?),
         conditions: vec![format!("principal.id == \"{id}\"")],
-        whom: Whom {
-            name: found.name,
+        whom: SubjectClaims {
+            name: principal.name,
             claims: vec![("id".to_owned(), id)],
         },
     })
 }
 
 impl Allow {
-    fn what(&self) -> String {
+    fn describe_access(&self) -> String {
         let condition = self
             .if_approved_by
             .iter()
@@ -226,8 +229,8 @@ impl Allow {
         self.read.join(", ") + &String::from_iter(condition)
     }
 
-    /// The words after `symbolon allow` that renew the policy.
-    fn again(&self) -> String {
+    /// Returns the arguments of `symbolon allow` that renew the policy.
+    fn renewal_arguments(&self) -> String {
         let mut words = vec![self.whom.clone()];
         let options = [
             ("--branch", &self.branch),
@@ -253,11 +256,11 @@ impl Allow {
         symbolon_cli_common::output::printable(&shell_words(&words))
     }
 
-    /// `github-acme-shop-1f0c9a3e.cedar`: the same whenever the command differs only in its expiry, so that the new policy
-    /// replaces the old one.
+    /// Returns the policy's file name, such as `github-acme-shop-1f0c9a3e.cedar`. Commands that differ only in their
+    /// expiry get the same name, so that the new policy replaces the old one.
     fn file_name(&self, subject: &Subject) -> String {
         let plain = |text: &str| text.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        let whole = json!([
+        let identifying_fields = json!([
             subject.whom.claims,
             self.read,
             self.branch,
@@ -266,25 +269,26 @@ impl Allow {
             self.claims,
             self.also_by_outsiders
         ]);
-        let hash = hex::encode(sha256(whole.to_string().as_bytes()));
+        let hash = hex::encode(sha256(identifying_fields.to_string().as_bytes()));
         let mut name = plain(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
     }
 }
 
-/// Cedar's form of a text.
-fn quoted(text: &str) -> Result<String, Error> {
+/// Quotes text as a Cedar string. Fails if the text would need escaping.
+fn cedar_string(text: &str) -> Result<String, Error> {
     match text.chars().any(|c| c.is_control() || matches!(c, '"' | '\\')) {
         true => Err(usage(format!(
-            "{} cannot stand in a policy",
+            "{} cannot be used in a policy",
             symbolon_cli_common::output::printable(text)
         ))),
         false => Ok(format!("\"{text}\"")),
     }
 }
 
-async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Result<Subject, Error> {
+/// Returns the subject for the jobs that `who` names at the issuer `platform`.
+async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) -> Result<Subject, Error> {
     if allow.if_approved_by.is_some() {
         return Err(
             usage("jobs get no approvals here: their platform has reviewers for environments")
@@ -294,67 +298,68 @@ async fn jobs(allow: &Allow, client: &Client, platform: &str, who: &str) -> Resu
     let issuer: &v1::SetIssuer = &issuer::find(client, platform).await?.set.unwrap_or_default();
     let whom = while_waiting("asking who that is", whom(issuer, who)).await?;
     if !allow.also_by_outsiders {
-        forks::keep_out(issuer, &allow.claims)?;
+        forks::check_excludes_forks(issuer, &allow.claims)?;
     }
     let in_group =
-        |(claim, value): &(String, String)| quoted(&group(&issuer.name, claim, value, allow.also_by_outsiders));
+        |(claim, value): &(String, String)| cedar_string(&group(&issuer.name, claim, value, allow.also_by_outsiders));
     let (first, others) = whom.claims.split_first().ok_or_else(|| usage("no job is named"))?;
     let mut conditions = Vec::new();
     for other in others {
         conditions.push(format!("principal in Group::{}", in_group(other)?));
     }
-    let mut with = |claim: &str, how: &str, value: &str| -> Result<(), Error> {
-        let (claim, value) = (quoted(claim)?, quoted(value)?);
+    let mut add_condition = |claim: &str, operator: &str, value: &str| -> Result<(), Error> {
+        let (claim, value) = (cedar_string(claim)?, cedar_string(value)?);
         conditions.push(format!(
-            "principal.hasTag({claim}) && principal.getTag({claim}) {how} {value}"
+            "principal.hasTag({claim}) && principal.getTag({claim}) {operator} {value}"
         ));
         Ok(())
     };
-    let places = Platform::of(issuer).map_or(COMMON_PLACES, |platform| platform.places);
+    let places = Platform::of(issuer).map_or(GITHUB_REF_CLAIMS, |platform| platform.places);
     for (option, name, claim) in [
         ("--branch", &allow.branch, places.branch),
         ("--tag", &allow.tag, places.tag),
         ("--environment", &allow.environment, places.environment),
     ] {
         let Some(name) = name else { continue };
-        let Some((claim, before)) = claim else {
-            let told = format!("tokens of {} have no claim for {option}", issuer.name);
-            return Err(usage(told).next("name a claim that they have: --claim CLAIM=VALUE"));
+        let Some((claim, prefix)) = claim else {
+            let message = format!("tokens of {} have no claim for {option}", issuer.name);
+            return Err(usage(message).next("name a claim that they have: --claim CLAIM=VALUE"));
         };
-        let name = name.trim_start_matches(before);
+        let name = name.trim_start_matches(prefix);
         let how = if name.contains('*') { "like" } else { "==" };
-        with(claim, how, &format!("{before}{name}"))?;
+        add_condition(claim, how, &format!("{prefix}{name}"))?;
     }
     for claim in &allow.claims {
         let (claim, value) = claim
             .split_once('=')
             .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
-        let (member, claim, value) = (quoted(&format!("{claim}[{value}]"))?, quoted(claim)?, quoted(value)?);
+        let (member, claim, value) = (cedar_string(&format!("{claim}[{value}]"))?, cedar_string(claim)?, cedar_string(value)?);
         conditions.push(format!(
             "(principal.hasTag({claim}) && principal.getTag({claim}) == {value} || principal.hasTag({member}))"
         ));
     }
-    let shown = format!("{platform}:{}", whom.name);
+    let display_name = format!("{platform}:{}", whom.name);
     let ids = whom.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
-    say(&format!("{shown} is {}", Vec::from_iter(ids).join(", ")));
+    say(&format!("{display_name} is {}", Vec::from_iter(ids).join(", ")));
     Ok(Subject {
-        label: shown.clone(),
-        shown,
+        label: display_name.clone(),
+        display_name,
         scope: format!("principal is Job in Group::{}", in_group(first)?),
         conditions,
         whom,
     })
 }
 
+/// Generates the text of the Cedar policy file.
 fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_ms): (&str, u64)) -> String {
     let until = until(expires_ms);
-    let ends = [format!("context.logTime < {expires_ms} // {until}")];
+    let expiry = [format!("context.logTime < {expires_ms} // {until}")];
     let id = file.trim_end_matches(".cedar");
-    let words = symbolon_cli_common::output::printable(&subject.whom.name);
+    let subject_name = symbolon_cli_common::output::printable(&subject.whom.name);
     let mut text = format!(
-        "{MADE_BY}{}\n// {words} reads {} until {until}.\n",
-        allow.again(),
-        allow.what()
+        "{GENERATED_HEADER}{}\n// {subject_name} reads {} until {until}.\n",
+        allow.renewal_arguments(),
+        allow.describe_access()
     );
     for (number, resource) in resources.iter().enumerate() {
         let id = match number {
@@ -368,26 +373,26 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
         };
         let (scope, who) = (&subject.scope, &subject.conditions);
         let Some(group) = &allow.if_approved_by else {
-            permit(&id, scope, &["read", "list", "readMetadata"], &[who, &ends]);
+            permit(&id, scope, &["read", "list", "readMetadata"], &[who, &expiry]);
             continue;
         };
         permit(
             &id,
             scope,
             &["read"],
-            &[who, &["context.approvals >= 1".to_owned()], &ends],
+            &[who, &["context.approvals >= 1".to_owned()], &expiry],
         );
-        // So that it can ask for all secrets of a folder at once.
-        permit(&format!("{id}-list"), scope, &["list", "readMetadata"], &[who, &ends]);
-        let what = [
+        // This lets the agent request all secrets of a folder together.
+        permit(&format!("{id}-list"), scope, &["list", "readMetadata"], &[who, &expiry]);
+        let approval_conditions = [
             "context.approvedAction == \"read\"".to_owned(),
-            format!("context.holder == \"{words}\""),
+            format!("context.holder == \"{subject_name}\""),
         ];
         permit(
             &format!("{id}-approve"),
             &format!("principal in Group::\"{group}\""),
             &["approve"],
-            &[&what, &ends],
+            &[&approval_conditions, &expiry],
         );
         // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
         // the wider policy would apply from that day on.
@@ -399,7 +404,7 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
     text
 }
 
-/// To the minute.
+/// Formats a time in UTC, to the minute.
 fn until(ms: u64) -> String {
     let text = show_ms(ms);
     format!("{} UTC", text.get(..16).unwrap_or(&text).replace('T', " "))

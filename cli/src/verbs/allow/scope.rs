@@ -13,7 +13,7 @@ use symbolon_gateway::roles::LEASES;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-/// What a policy applies to.
+/// The secret or folder to which a policy applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Scope {
     Secret(Path),
@@ -44,8 +44,8 @@ impl Scope {
             return Ok(secret);
         }
 
-        let is_secret = visible(while_waiting("looking at the path", client.metadata(path.as_str())).await)?;
-        let entries = visible(while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await)?;
+        let is_secret = lookup_outcome(while_waiting("looking at the path", client.metadata(path.as_str())).await)?;
+        let entries = lookup_outcome(while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await)?;
         let is_secret = is_secret.map(|metadata| metadata.is_some());
         let is_folder = entries.map(|page| page.is_some_and(|page| !page.entries.is_empty()));
         match (is_secret, is_folder) {
@@ -63,7 +63,7 @@ impl Scope {
                 match answer(&format!("Is {path} a secret or a folder? Type secret or folder:"))?.as_str() {
                     "secret" => Ok(secret),
                     "folder" => Ok(folder),
-                    _ => Err(ambiguous(&path)),
+                    _ => Err(ambiguous_path_error(&path)),
                 }
             }
             // Scripts grant access to a folder before they fill it, and no existing secret is exposed.
@@ -73,7 +73,7 @@ impl Scope {
                 ));
                 Ok(folder)
             }
-            _ => Err(ambiguous(&path).because("you may not look at that path")),
+            _ => Err(ambiguous_path_error(&path).because("you may not look at that path")),
         }
     }
 
@@ -85,6 +85,7 @@ impl Scope {
         }
     }
 
+    /// Returns whether the secret at this path is within the scope.
     pub(super) fn contains(&self, secret: &str) -> bool {
         match self {
             Self::Secret(path) => path.as_str() == secret,
@@ -105,17 +106,17 @@ impl fmt::Display for Scope {
     }
 }
 
-/// Returns `None` if the operator may not look, and `Some(None)` if nothing is there.
-fn visible<T>(lookup: Result<T, Error>) -> Result<Option<Option<T>>, Error> {
+/// Interprets a lookup. Returns `None` if it was denied, and `Some(None)` if nothing exists at the path.
+fn lookup_outcome<T>(lookup: Result<T, Error>) -> Result<Option<Option<T>>, Error> {
     match lookup {
-        Ok(found) => Ok(Some(Some(found))),
+        Ok(value) => Ok(Some(Some(value))),
         Err(error) if error.code == Code::NotFound => Ok(Some(None)),
         Err(error) if error.code == Code::Denied => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn ambiguous(path: &Path) -> Error {
+fn ambiguous_path_error(path: &Path) -> Error {
     usage(format!("{path} could be a secret or a folder; nothing was changed"))
         .next(format!("write {path}/ for the folder, or add --secret for the secret"))
 }

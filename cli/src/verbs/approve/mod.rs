@@ -1,4 +1,4 @@
-//! `approve`: a person lets another principal do something for a time, refuses it, or takes that back.
+//! `approve`: a person grants another principal temporary access, refuses its request, or withdraws a decision.
 
 mod requests;
 
@@ -18,10 +18,10 @@ use symbolon_wire::{Code, v1};
 
 use crate::upgrade;
 
-const APPROVED_FOR: Duration = Duration::from_secs(30 * 60);
-const REFUSED_FOR: Duration = Duration::from_secs(3_600);
-/// Tries while other approvers sign for the same holder.
-const TRIES: usize = 5;
+const DEFAULT_APPROVAL_DURATION: Duration = Duration::from_secs(30 * 60);
+const DEFAULT_REFUSAL_DURATION: Duration = Duration::from_secs(3_600);
+/// The maximum number of attempts, when other approvers concurrently sign for the same holder.
+const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug, Args)]
 #[command(
@@ -61,54 +61,56 @@ pub(crate) struct Approve {
     follow: bool,
 }
 
-pub(crate) async fn approve(asked: &Approve, settings: &Settings) -> Result<u8, Error> {
-    if asked
+/// Runs `approve`.
+pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, Error> {
+    if args
         .term
         .is_some_and(|term| !(5..=MINUTES_MAX * 60).contains(&term.as_secs()))
     {
         return Err(usage("--for is between 5s and 24h").next("for longer, write a policy: symbolon allow"));
     }
-    let mut what = Vec::new();
-    for (action, path) in asked
+    let mut permissions = Vec::new();
+    for (action, path) in args
         .action
         .iter()
-        .flat_map(|action| asked.paths.iter().map(move |path| (action, path)))
+        .flat_map(|action| args.paths.iter().map(move |path| (action, path)))
     {
         let (folder, path) = (
             path.ends_with('/'),
             secret_path(path.trim_end_matches('/'))?.to_string(),
         );
-        what.push(v1::Approved {
+        permissions.push(v1::Approved {
             action: action.clone(),
             path,
             folder,
         });
     }
     let client = connect_for_long(settings).await?;
-    let done = match &asked.who {
-        Some(who) => decide(&client, asked, (who, what), settings).await,
-        None if asked.given => requests::given(&client, settings).await,
-        None if asked.follow => requests::follow(&client, settings).await,
+    let result = match &args.who {
+        Some(who) => decide(&client, args, (who, permissions), settings).await,
+        None if args.given => requests::given(&client, settings).await,
+        None if args.follow => requests::follow(&client, settings).await,
         None => requests::list(&client, settings).await,
     };
-    upgrade::explained(&client, done).await.map(|()| DONE)
+    upgrade::explain_outdated_nodes(&client, result).await.map(|()| DONE)
 }
 
+/// Approves or refuses access for the request or principal `who`, or withdraws an earlier decision.
 async fn decide(
     client: &Client,
-    asked: &Approve,
-    (who, mut what): (&str, Vec<v1::Approved>),
+    args: &Approve,
+    (who, mut permissions): (&str, Vec<v1::Approved>),
     settings: &Settings,
 ) -> Result<(), Error> {
-    let is_yes = !asked.withdraw && asked.refuse.is_none();
-    let term = asked.term.unwrap_or(if is_yes { APPROVED_FOR } else { REFUSED_FOR });
-    let attempts = match what.is_empty() && !asked.withdraw {
+    let is_approval = !args.withdraw && args.refuse.is_none();
+    let term = args.term.unwrap_or(if is_approval { DEFAULT_APPROVAL_DURATION } else { DEFAULT_REFUSAL_DURATION });
+    let attempts = match permissions.is_empty() && !args.withdraw {
         true => match requests::named(client, who).await {
-            // A no can still stop what others have approved.
-            Err(error) if error.code == Code::NotFound && !is_yes => {
-                let given = client.holders(who).await?.into_iter().flat_map(|one| one.approvals);
-                what.extend(given.filter(|one| !one.refused).flat_map(|one| one.what));
-                if what.is_empty() {
+            // A refusal can still override what others have approved.
+            Err(error) if error.code == Code::NotFound && !is_approval => {
+                let approvals = client.holders(who).await?.into_iter().flat_map(|holder| holder.approvals);
+                permissions.extend(approvals.filter(|approval| !approval.refused).flat_map(|approval| approval.what));
+                if permissions.is_empty() {
                     return Err(error);
                 }
                 Vec::new()
@@ -118,17 +120,17 @@ async fn decide(
         false => Vec::new(),
     };
     let mut holder = holder(client, attempts.first().map_or(who, |first| &first.holder_name)).await?;
-    if is_yes && !settings.identity.as_deref().is_some_and(passphrase::guards) {
+    if is_approval && !settings.identity.as_deref().is_some_and(passphrase::guards) {
         return Err(
             usage("this identity has no passphrase, so every program on this machine could approve with it")
                 .next("give it one: symbolon identity passphrase. For daily work, keep a second identity"),
         );
     }
-    let own = client.identity().principal();
-    let is_own = |one: &v1::Approval| {
-        one.approver == own.bytes().as_slice() || holder.id == own.bytes().as_slice() && !one.refused
+    let own_id = client.identity().principal();
+    let is_own = |approval: &v1::Approval| {
+        approval.approver == own_id.bytes().as_slice() || holder.id == own_id.bytes().as_slice() && !approval.refused
     };
-    if asked.withdraw && !holder.approvals.iter().any(is_own) {
+    if args.withdraw && !holder.approvals.iter().any(is_own) {
         return Err(Error::new(
             Code::NotFound,
             format!("{} has nothing that you could withdraw", holder.name),
@@ -136,13 +138,13 @@ async fn decide(
         .next("symbolon approve --given; --refuse stops what others have approved"));
     }
     if !attempts.is_empty() {
-        say(&requests::in_full(&holder, &attempts, client.now_ms()));
-        what.extend(attempts.into_iter().map(|one| v1::Approved {
-            action: one.action,
-            path: one.path,
+        say(&requests::describe_request(&holder, &attempts, client.now_ms()));
+        permissions.extend(attempts.into_iter().map(|attempt| v1::Approved {
+            action: attempt.action,
+            path: attempt.path,
             folder: false,
         }));
-        if is_yes {
+        if is_approval {
             let question = format!("Approve this for {}?", humantime::format_duration(term));
             agree::to(&question).map_err(|error| {
                 error.next(
@@ -151,72 +153,72 @@ async fn decide(
             })?;
         }
     }
-    let mut said = v1::ApproveAccess {
+    let mut decision = v1::ApproveAccess {
         holder: holder.id.clone(),
         holder_name: holder.name.clone(),
-        what,
-        until_ms: if asked.withdraw {
+        what: permissions,
+        until_ms: if args.withdraw {
             0
         } else {
             client.ask_the_time().await + ms(term)
         },
-        reason: asked.refuse.clone().or(asked.reason.clone()).unwrap_or_default(),
-        refused: asked.refuse.is_some(),
+        reason: args.refuse.clone().or(args.reason.clone()).unwrap_or_default(),
+        refused: args.refuse.is_some(),
         previous: 0,
     };
     for tries in 1.. {
-        said.previous = holder.revision;
-        match while_waiting("submitting", client.approve(said.clone())).await {
-            Err(error) if error.code == Code::Conflict && tries < TRIES => {
+        decision.previous = holder.revision;
+        match while_waiting("submitting", client.approve(decision.clone())).await {
+            Err(error) if error.code == Code::Conflict && tries < ATTEMPTS_MAX => {
                 holder = self::holder(client, &holder.name).await?
             }
             Err(error) => return Err(error),
             Ok(_) => break,
         }
     }
-    let (name, what, until) = (
+    let (name, permissions, until) = (
         &holder.name,
-        v1::Approved::in_words(&said.what),
-        brief(said.until_ms, client.now_ms()),
+        v1::Approved::in_words(&decision.what),
+        brief(decision.until_ms, client.now_ms()),
     );
-    if asked.withdraw {
-        let left = self::holder(client, name).await?.approvals;
-        let stays = |by: &v1::Approval, one: &v1::Approved| {
-            left.iter()
-                .any(|now| now.approver == by.approver && now.what.contains(one))
+    if args.withdraw {
+        let remaining = self::holder(client, name).await?.approvals;
+        let stays = |approval: &v1::Approval, permission: &v1::Approved| {
+            remaining.iter()
+                .any(|now| now.approver == approval.approver && now.what.contains(permission))
         };
-        let gone = Vec::from_iter(
+        let withdrawn = Vec::from_iter(
             holder
                 .approvals
                 .iter()
-                .flat_map(|by| by.what.iter().filter(move |one| !stays(by, one)).cloned()),
+                .flat_map(|approval| approval.what.iter().filter(move |permission| !stays(approval, permission)).cloned()),
         );
-        let done = match gone.is_empty() {
+        let summary = match withdrawn.is_empty() {
             true => "there was nothing of yours to withdraw".to_owned(),
-            false => format!("withdrawn: {}", v1::Approved::in_words(&gone)),
+            false => format!("withdrawn: {}", v1::Approved::in_words(&withdrawn)),
         };
-        let more = if left.is_empty() {
+        let more = if remaining.is_empty() {
             ""
         } else {
             "; others are still active: symbolon approve --given"
         };
-        say(&format!("{done}{more}"));
+        say(&format!("{summary}{more}"));
     } else {
-        let (verdict, may) = if is_yes {
+        let (verdict, may) = if is_approval {
             ("approved", "may")
         } else {
             ("refused", "may not")
         };
         say(&printable(&format!(
-            "{verdict}: {name} {may} {what} until {until} UTC, as far as policies ask for your approval"
+            "{verdict}: {name} {may} {permissions} until {until} UTC, as far as policies ask for your approval"
         )));
-        let overlaps = |one: &v1::Approved| said.what.iter().any(|new| new.includes(one) || one.includes(new));
-        for no in holder.approvals.iter().filter(|one| {
-            is_yes && one.refused && one.approver != own.bytes().as_slice() && one.what.iter().any(overlaps)
+        let overlaps = |permission: &v1::Approved| decision.what.iter().any(|new| new.includes(permission) || permission.includes(new));
+        for refusal in holder.approvals.iter().filter(|approval| {
+            is_approval && approval.refused && approval.approver != own_id.bytes().as_slice() && approval.what.iter().any(overlaps)
         }) {
             say(&printable(&format!(
-                "warning: {} has refused it, and that counts more: {}",
-                no.approver_name, no.reason
+                "warning: {} has refused it, and a refusal takes precedence: {}",
+                refusal.approver_name, refusal.reason
             )));
         }
     }
@@ -225,19 +227,19 @@ async fn decide(
         false => settings.output.one(
             &Record::new()
                 .with("holder", name.as_str())
-                .with("what", what)
-                .with("until", time(said.until_ms)),
+                .with("what", permissions)
+                .with("until", time(decision.until_ms)),
         ),
     }
 }
 
-/// As t nodes know it.
+/// Returns the holder with this name and its approvals, as t nodes report them.
 async fn holder(client: &Client, name: &str) -> Result<v1::Holder, Error> {
     let shown = printable(name);
     match <[_; 1]>::try_from(while_waiting("asking who that is", client.holders(name)).await?) {
         Ok([holder]) if !name.is_empty() => Ok(holder),
         Err(several) if several.len() > 1 => {
-            let names = Vec::from_iter(several.into_iter().map(|one| one.name)).join(" or ");
+            let names = Vec::from_iter(several.into_iter().map(|holder| holder.name)).join(" or ");
             Err(usage(format!("{shown} may be {names}")).next("write the whole name"))
         }
         _ => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}"))

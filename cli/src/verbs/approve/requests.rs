@@ -1,4 +1,5 @@
-//! What approvers see. A request is all attempts of one principal at one action, so a flood takes one line.
+//! Shows access requests to approvers. A request groups all attempts of one principal at one action, so that a flood of
+//! attempts takes one line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,39 +15,40 @@ use symbolon_gateway::is_refusal;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::{Code, v1};
 
-/// Letters of a purpose in a line of the list.
-const PURPOSE_MAX: usize = 40;
-/// The least and the most time between two looks of `--follow`.
-const LOOKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// The maximum number of characters of a purpose in the list.
+const PURPOSE_CHARS_MAX: usize = 40;
+/// The minimum and maximum time between two polls of `--follow`.
+const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// By name; the newest comes last, next to the prompt.
-async fn all(client: &Client) -> Result<Vec<(String, Vec<v1::Attempt>)>, Error> {
+/// Returns the pending requests with their names. The newest comes last, next to the prompt.
+async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attempt>)>, Error> {
     let mut requests = BTreeMap::<_, Vec<_>>::new();
-    for one in while_waiting("asking who waits", client.attempts()).await? {
+    for attempt in while_waiting("asking who waits", client.attempts()).await? {
         requests
-            .entry((request_name(&one.holder, &one.action), one.holder_name.clone()))
+            .entry((request_name(&attempt.holder, &attempt.action), attempt.holder_name.clone()))
             .or_default()
-            .push(one);
+            .push(attempt);
     }
     let mut requests = Vec::from_iter(requests.into_iter().map(|((name, _), attempts)| (name, attempts)));
     requests.sort_by_key(|(_, attempts)| since_ms(attempts));
     Ok(requests)
 }
 
+/// Returns the time of the earliest attempt.
 fn since_ms(attempts: &[v1::Attempt]) -> u64 {
-    attempts.iter().map(|one| one.first_ms).min().unwrap_or_default()
+    attempts.iter().map(|attempt| attempt.first_ms).min().unwrap_or_default()
 }
 
-/// The attempts of a request, or of a principal.
+/// Returns the attempts of the request or principal that `who` names.
 pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>, Error> {
-    let is_meant = |one: &v1::Attempt| one.holder_name == who || one.holder_name.rsplit('/').next() == Some(who);
-    let found = all(client)
+    let is_by_principal = |attempt: &v1::Attempt| attempt.holder_name == who || attempt.holder_name.rsplit('/').next() == Some(who);
+    let matching = pending_requests(client)
         .await?
         .into_iter()
-        .filter(|(name, all)| who.len() >= 4 && name.starts_with(who) || all.iter().any(is_meant));
-    let mut attempts = Vec::from_iter(found.flat_map(|(_, attempts)| attempts));
+        .filter(|(name, attempts)| who.len() >= 4 && name.starts_with(who) || attempts.iter().any(is_by_principal));
+    let mut attempts = Vec::from_iter(matching.flat_map(|(_, attempts)| attempts));
     let (holders, who) = (
-        BTreeSet::from_iter(attempts.iter().map(|one| &one.holder_name)).len(),
+        BTreeSet::from_iter(attempts.iter().map(|attempt| &attempt.holder_name)).len(),
         printable(who),
     );
     attempts.truncate(APPROVED_MAX);
@@ -59,72 +61,73 @@ pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>
     }
 }
 
-/// All that an approver would sign. Only the purposes are the asker's own words.
-pub(super) fn in_full(holder: &v1::Holder, attempts: &[v1::Attempt], now_ms: u64) -> String {
-    let first = format!(
+/// Describes everything that an approver would sign. Only the purposes are text that the requester wrote.
+pub(super) fn describe_request(holder: &v1::Holder, attempts: &[v1::Attempt], now_ms: u64) -> String {
+    let heading = format!(
         "{}, of {}, asks since {} UTC to",
         holder.name,
         holder.owner,
         brief(since_ms(attempts), now_ms)
     );
-    let each = attempts.iter().map(|one| {
-        let versions = if ["delete", "undelete", "destroy"].contains(&one.action.as_str()) {
+    let lines = attempts.iter().map(|attempt| {
+        let versions = if ["delete", "undelete", "destroy"].contains(&attempt.action.as_str()) {
             ", any or all of its versions"
         } else {
             ""
         };
         format!(
             "  {} {}{versions}   from {}, and says {:?}",
-            one.action, one.path, one.source, one.purpose
+            attempt.action, attempt.path, attempt.source, attempt.purpose
         )
     });
-    Vec::from_iter([first].into_iter().chain(each).map(|line| printable(&line))).join("\n")
+    Vec::from_iter([heading].into_iter().chain(lines).map(|line| printable(&line))).join("\n")
 }
 
-fn shown(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &Settings) -> Record {
-    let one = attempts
+fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &Settings) -> Record {
+    let latest = attempts
         .iter()
-        .max_by_key(|one| one.first_ms)
+        .max_by_key(|attempt| attempt.first_ms)
         .cloned()
         .unwrap_or_default();
     let record = Record::new().with("request", name);
     if !settings.output.for_people() {
-        let paths = Vec::from_iter(attempts.iter().map(|one| one.path.as_str()));
+        let paths = Vec::from_iter(attempts.iter().map(|attempt| attempt.path.as_str()));
         let record = record
-            .with("who", one.holder_name)
-            .with("owner", one.owner)
-            .with("action", one.action)
+            .with("who", latest.holder_name)
+            .with("owner", latest.owner)
+            .with("action", latest.action)
             .with("paths", paths);
         return record
-            .with("purpose", one.purpose)
-            .with("from", one.source)
+            .with("purpose", latest.purpose)
+            .with("from", latest.source)
             .with("since", time(since_ms(attempts)))
-            .with("missing", one.missing);
+            .with("missing", latest.missing);
     }
     let more = match attempts.len() {
         ..=1 => String::new(),
         count @ ..APPROVED_MAX => format!(" and {} more", count - 1),
         _ => " and very many more".to_owned(),
     };
-    let cut = if one.purpose.chars().count() > PURPOSE_MAX {
+    let ellipsis = if latest.purpose.chars().count() > PURPOSE_CHARS_MAX {
         "…"
     } else {
         ""
     };
     record
-        .with("who", one.holder_name.splitn(4, '/').last())
-        .with("asks", format!("{} {}{more}", one.action, one.path))
-        .with("purpose", format!("{:.PURPOSE_MAX$}{cut}", one.purpose))
-        .with("from", one.source)
+        .with("who", latest.holder_name.splitn(4, '/').last())
+        .with("asks", format!("{} {}{more}", latest.action, latest.path))
+        .with("purpose", format!("{:.PURPOSE_CHARS_MAX$}{ellipsis}", latest.purpose))
+        .with("from", latest.source)
         .with("utc", brief(since_ms(attempts), now_ms))
 }
 
+/// Prints the pending requests.
 pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Error> {
     let records = Vec::from_iter(
-        all(client)
+        pending_requests(client)
             .await?
             .iter()
-            .map(|(name, all)| shown(name, all, client.now_ms(), settings)),
+            .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings)),
     );
     settings.output.list(&records, "nobody waits for your approval")?;
     if let Some(last) = records.last().filter(|_| settings.output.for_people()) {
@@ -136,17 +139,18 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
     Ok(())
 }
 
+/// Prints requests as they arrive, until the user interrupts it.
 pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), Error> {
-    let ([least, most], mut news) = (LOOKS, client.news().await);
-    let (mut now, mut before) = (all(client).await?, BTreeMap::new());
-    say("showing requests as they come; Ctrl-C ends");
+    let ([min_interval, max_interval], mut news) = (POLL_INTERVAL_RANGE, client.news().await);
+    let (mut requests, mut previous_sizes) = (pending_requests(client).await?, BTreeMap::new());
+    say("showing requests as they arrive; press Ctrl-C to stop");
     loop {
         let sizes = BTreeMap::from_iter(
-            now.iter()
-                .map(|(name, all)| (name.clone(), all.len().min(APPROVED_MAX))),
+            requests.iter()
+                .map(|(name, attempts)| (name.clone(), attempts.len().min(APPROVED_MAX))),
         );
-        for (name, attempts) in now.iter().filter(|(name, _)| before.get(name) < sizes.get(name)) {
-            let record = shown(name, attempts, client.now_ms(), settings);
+        for (name, attempts) in requests.iter().filter(|(name, _)| previous_sizes.get(name) < sizes.get(name)) {
+            let record = request_record(name, attempts, client.now_ms(), settings);
             let [utc, who, asks, from, purpose] =
                 ["utc", "who", "asks", "from", "purpose"].map(|field| record.text(field));
             settings.output.streamed(
@@ -154,32 +158,33 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
                 &format!("{utc}  {name}  {who} asks to {asks}, from {from}: {purpose:?}"),
             )?;
         }
-        before = sizes;
-        tokio::time::sleep(least).await;
-        news.changed(most).await;
-        match all(client).await {
-            Ok(found) => now = found,
+        previous_sizes = sizes;
+        tokio::time::sleep(min_interval).await;
+        news.changed(max_interval).await;
+        match pending_requests(client).await {
+            Ok(latest) => requests = latest,
             Err(error) if is_refusal(&error) => return Err(error),
             Err(error) => say(&format!("warning: {}", printable(&error.message))),
         }
     }
 }
 
+/// Prints the active approvals and refusals.
 pub(super) async fn given(client: &Client, settings: &Settings) -> Result<(), Error> {
     let holders = while_waiting("asking for approvals", client.holders("")).await?;
-    let all = holders
+    let approvals = holders
         .iter()
-        .flat_map(|holder| holder.approvals.iter().map(move |one| (holder, one)));
-    let shown = |(holder, one): (&v1::Holder, &v1::Approval)| {
+        .flat_map(|holder| holder.approvals.iter().map(move |approval| (holder, approval)));
+    let request_record = |(holder, approval): (&v1::Holder, &v1::Approval)| {
         Record::new()
             .with("who", holder.name.as_str())
-            .with("what", v1::Approved::in_words(&one.what))
-            .with("answer", if one.refused { "refused" } else { "approved" })
-            .with("by", one.approver_name.as_str())
-            .with("until", time(one.until_ms))
-            .with("reason", one.reason.as_str())
+            .with("what", v1::Approved::in_words(&approval.what))
+            .with("answer", if approval.refused { "refused" } else { "approved" })
+            .with("by", approval.approver_name.as_str())
+            .with("until", time(approval.until_ms))
+            .with("reason", approval.reason.as_str())
     };
     settings
         .output
-        .list(&all.map(shown).collect::<Vec<_>>(), "there are no active approvals")
+        .list(&approvals.map(request_record).collect::<Vec<_>>(), "there are no active approvals")
 }

@@ -1,4 +1,4 @@
-//! `ceremony`: operators make and use unseal keys together; without them no node opens its own keys.
+//! `ceremony`: operators jointly create and use the unseal keys, without which no node can decrypt its own keys.
 
 mod paper;
 
@@ -35,7 +35,7 @@ pub(crate) enum Ceremony {
 The file contains nothing secret, because each share is encrypted to its operator's key. The nodes
 need unseal = \"quorum\" in their configuration. Until all operators have confirmed, the nodes can
 still be unsealed as before.")]
-    Init(Make),
+    Init(CreateKeys),
     /// Unseal all waiting nodes with your share
     #[command(
         after_help = "Example:\n  symbolon ceremony unseal              # runs until all nodes are unsealed; Ctrl-C is safe\n  \
@@ -56,7 +56,7 @@ still be unsealed as before.")]
 
 Every current operator gets a share (see symbolon operator list). The old keys still unseal the
 nodes until every operator has confirmed the new ones.")]
-    Rekey(Make),
+    Rekey(CreateKeys),
     /// Rehearse on a local cluster: create keys, unseal after a power failure, and replace an operator
     #[command(after_help = "Example:\n  symbolon ceremony rehearse")]
     Rehearse,
@@ -77,7 +77,7 @@ pub(crate) enum Share {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Make {
+pub(crate) struct CreateKeys {
     /// Ceremony file, which is passed from operator to operator
     file: PathBuf,
     /// Number of operators needed to unseal a node [default: as many as must sign a change of operators]
@@ -88,8 +88,10 @@ pub(crate) struct Make {
     plain: bool,
 }
 
-type Visited = (u16, Result<Unsealing, Error>);
+/// A node's number, with its unseal state or the error that its request returned.
+type NodeUnsealState = (u16, Result<Unsealing, Error>);
 
+/// Runs a subcommand of `ceremony`.
 pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Ceremony::Init(make) => self::make(&make, false, settings).await,
@@ -101,33 +103,34 @@ pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, 
     }
 }
 
-async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error> {
+/// Runs `ceremony init` or `ceremony rekey`: starts or joins the ceremony in a file.
+async fn make(make: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;
     let lost = super::status::lost(&client.status().await);
     let unsealer = unsealer(settings).await?.without(&lost);
-    let command = if again { "rekey" } else { "init" };
+    let command = if is_rekey { "rekey" } else { "init" };
     let next = format!("symbolon ceremony {command} {}", make.file.display());
     let mut keys = if make.file.exists() {
         let keys = load(&make.file)?;
         if let Some(outdated) = outdated(&keys, &operators) {
-            let other = format!("symbolon ceremony {command} {}", other_name(&make.file).display());
-            return Err(usage(outdated).next(format!("begin again, all operators with a new file: {other}")));
+            let other = format!("symbolon ceremony {command} {}", unused_file_name(&make.file).display());
+            return Err(usage(outdated).next(format!("all operators must start again with a new file: {other}")));
         }
         if make.needed.is_some_and(|needed| needed != u32::from(keys.needed)) {
-            let told = format!("this ceremony is for {} of {}", keys.needed, keys.holders.len());
-            return Err(usage(told).next("leave out --needed, or begin another with another file"));
+            let message = format!("this ceremony is for {} of {}", keys.needed, keys.holders.len());
+            return Err(usage(message).next("leave out --needed, or begin another with another file"));
         }
         keys
     } else {
-        begins(&make.file, &operators, &next)?;
+        check_new_file_name(&make.file, &operators, &next)?;
         let nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
-        enough(&nodes, usize::from(unsealer.roster().threshold))?;
-        let generation = next_generation(&nodes, again, &make.file)?;
+        check_enough_unsealed(&nodes, usize::from(unsealer.roster().threshold))?;
+        let generation = next_generation(&nodes, is_rekey, &make.file)?;
         unsealer.propose(&operators, generation, make.needed.unwrap_or(operators.needed))?
     };
-    let asks = make.file.exists() && !make.plain && std::io::stdin().is_terminal();
-    if asks && takes_part_anew(&keys, settings)? {
+    let is_interactive = make.file.exists() && !make.plain && std::io::stdin().is_terminal();
+    if is_interactive && has_yet_to_take_part(&keys, settings)? {
         show_holders(&keys, settings)?;
         let question = format!(
             "\nWith these keys, any {} of these {} open every node of the cluster. Take part? Type yes to agree:",
@@ -138,7 +141,7 @@ async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error
             return Err(usage("nothing was changed").next(next));
         }
     }
-    if let Err(stranger) = unsealer.take_part(&mut keys) {
+    if let Err(error) = unsealer.take_part(&mut keys) {
         if keys.holders.iter().any(|holder| holder.name == unsealer.name()) {
             let told = format!(
                 "{} takes part with another key than that of this identity",
@@ -149,7 +152,7 @@ async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error
         }
         let holders = format!("the holders are {}", names_of(&keys, &[]));
         let next = "choose the identity of one of them with --identity";
-        return Err(stranger.because(holders).next(next));
+        return Err(error.because(holders).next(next));
     }
     replace_file(&make.file, &keys.message().encode_to_vec(), Readers::All)?;
     show_holders(&keys, settings)?;
@@ -162,26 +165,26 @@ async fn make(make: &Make, again: bool, settings: &Settings) -> Result<u8, Error
         return Ok(DONE);
     }
     let nodes = while_waiting("giving the keys to every node", unsealer.visit_all(Some(&keys))).await;
-    let done = report(&unsealer, &nodes, settings)?;
+    let exit_code = report(&unsealer, &nodes, settings)?;
     say(&summary(&nodes));
-    Ok(done)
+    Ok(exit_code)
 }
 
-/// Refuses to begin a ceremony where the file's name is probably misspelt: without its folder, or beside a ceremony that
-/// waits for others.
-fn begins(path: &Path, operators: &Operators, next: &str) -> Result<(), Error> {
+/// Refuses to start a ceremony if the file name is probably misspelt: its directory does not exist, or contains a
+/// ceremony that still waits for operators.
+fn check_new_file_name(path: &Path, operators: &Operators, next: &str) -> Result<(), Error> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
     let files = std::fs::read_dir(folder).map_err(|error| file(folder, &error))?;
     let mut files = files.flatten().map(|entry| entry.path());
-    let waits = |path: &PathBuf| {
+    let is_pending = |path: &PathBuf| {
         let small = std::fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.len() <= UNSEAL_BYTES_MAX as u64);
-        let goes_on = |keys: Keys| keys.missing().next().is_some() && outdated(&keys, operators).is_none();
-        small && load(path).is_ok_and(goes_on)
+        let can_continue = |keys: Keys| keys.missing().next().is_some() && outdated(&keys, operators).is_none();
+        small && load(path).is_ok_and(can_continue)
     };
-    let Some(other) = files.find(waits) else { return Ok(()) };
+    let Some(other) = files.find(is_pending) else { return Ok(()) };
     let (path, other) = (path.display(), other.display());
     let command = next.split(' ').take(3).collect::<Vec<_>>().join(" ");
     Err(usage(format!("{path} does not exist"))
@@ -193,29 +196,30 @@ fn begins(path: &Path, operators: &Operators, next: &str) -> Result<(), Error> {
         )))
 }
 
-/// Whether the chosen operator has not taken part yet.
-fn takes_part_anew(keys: &Keys, settings: &Settings) -> Result<bool, Error> {
+/// Returns whether the selected operator has yet to take part in the ceremony.
+fn has_yet_to_take_part(keys: &Keys, settings: &Settings) -> Result<bool, Error> {
     let identity = symbolon_cli_common::session::identity(settings)?;
     Ok(keys.missing().any(|holder| holder.key == *identity.verifying_key()))
 }
 
+/// Reads and validates a ceremony file.
 fn load(path: &Path) -> Result<Keys, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
     let broken =
-        |why: String| local(format!("{} is no ceremony: {why}", path.display())).next("have it sent again, as a file");
+        |reason: String| local(format!("{} is not a ceremony file: {reason}", path.display())).next("have it sent again, as a file");
     if bytes.len() > UNSEAL_BYTES_MAX {
         return Err(broken("it is too large".to_owned()));
     }
     let message = v1::UnsealKeys::decode(bytes.as_slice()).map_err(|error| broken(error.to_string()))?;
-    Keys::parse(&message, &AwsLc).map_err(|bad| broken(bad.to_string()))
+    Keys::parse(&message, &AwsLc).map_err(|error| broken(error.to_string()))
 }
 
-/// Why a ceremony cannot go on: its holders are not the operators of now. Nodes would refuse its keys, or an operator would have no
-/// share.
+/// Returns the reason why a ceremony cannot continue, if its holders are not the current operators. Nodes would reject
+/// its keys, or an operator would have no share.
 fn outdated(keys: &Keys, operators: &Operators) -> Option<String> {
-    let stranger = keys.holders.iter().find(|holder| !operators.has(&holder.key));
-    if let Some(holder) = stranger {
+    let non_operator = keys.holders.iter().find(|holder| !operators.has(&holder.key));
+    if let Some(holder) = non_operator {
         return Some(format!(
             "{} is no operator of this cluster, or has another key there",
             holder.name
@@ -229,46 +233,47 @@ fn outdated(keys: &Keys, operators: &Operators) -> Option<String> {
     ))
 }
 
-/// A name for the file of the next ceremony.
-fn other_name(path: &Path) -> PathBuf {
+/// Returns an unused file name for the next ceremony.
+fn unused_file_name(path: &Path) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let mut names = (2..).map(|number: u32| path.with_file_name(format!("{stem}-{number}.ceremony")));
     names.find(|name| !name.exists()).unwrap_or_default()
 }
 
-/// Refuses to make keys while too few nodes are open. The others take over the new ones later, and until then open with the earlier
-/// ones alone.
-fn enough(nodes: &[Visited], threshold: usize) -> Result<(), Error> {
-    let open = |visited: &&Visited| visited.1.as_ref().is_ok_and(|node| node.open);
-    let away: Vec<String> = nodes
+/// Refuses to create keys while too few nodes are unsealed. The other nodes adopt the new keys later, and until then
+/// only the earlier keys unseal them.
+fn check_enough_unsealed(nodes: &[NodeUnsealState], threshold: usize) -> Result<(), Error> {
+    let open = |visited: &&NodeUnsealState| visited.1.as_ref().is_ok_and(|node| node.open);
+    let unavailable: Vec<String> = nodes
         .iter()
         .filter(|visited| !open(visited))
         .map(|(node, _)| node.to_string())
         .collect();
-    if nodes.len() - away.len() < threshold {
-        let refused = nodes.iter().find_map(|(_, visited)| visited.as_ref().err());
-        let refused = refused.cloned().unwrap_or_else(|| usage("the nodes are sealed"));
-        return Err(refused
+    if nodes.len() - unavailable.len() < threshold {
+        let cause = nodes.iter().find_map(|(_, visited)| visited.as_ref().err());
+        let cause = cause.cloned().unwrap_or_else(|| usage("the nodes are sealed"));
+        return Err(cause
             .because(format!("{threshold} nodes must be open when keys are made"))
             .next("start the others, and unseal them: symbolon ceremony unseal"));
     }
-    if !away.is_empty() {
+    if !unavailable.is_empty() {
         say(&format!(
             "warning: node {} is not open: it takes over the new keys once it serves, and until then opens with the earlier ones alone. \
              Operators who leave keep their identity files until `symbolon status` names no keys any more",
-            away.join(" and ")
+            unavailable.join(" and ")
         ));
     }
     Ok(())
 }
 
-fn next_generation(nodes: &[Visited], again: bool, path: &Path) -> Result<u64, Error> {
-    let there = || {
+/// Returns the generation number for new unseal keys. Fails if the nodes' state does not allow this kind of ceremony.
+fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Result<u64, Error> {
+    let reachable = || {
         nodes
             .iter()
             .filter_map(|(node, visited)| Some((*node, visited.as_ref().ok()?)))
     };
-    let by_token: Vec<String> = there()
+    let by_token: Vec<String> = reachable()
         .filter(|(_, node)| !node.by_operators)
         .map(|(node, _)| node.to_string())
         .collect();
@@ -278,15 +283,16 @@ fn next_generation(nodes: &[Visited], again: bool, path: &Path) -> Result<u64, E
                 .next("set unseal = \"quorum\" in its configuration and start it again, one node after the other"),
         );
     }
-    let keys = || there().flat_map(|(_, node)| &node.keys);
+    let keys = || reachable().flat_map(|(_, node)| &node.keys);
     let path = path.display();
-    match (keys().any(|seen| seen.opens), again) {
+    match (keys().any(|seen| seen.opens), is_rekey) {
         (true, false) => Err(usage("the nodes have unseal keys").next(format!("symbolon ceremony rekey {path}"))),
         (false, true) => Err(usage("the nodes have no unseal keys yet").next(format!("symbolon ceremony init {path}"))),
         _ => Ok(keys().map(|seen| seen.keys.generation).max().unwrap_or_default() + 1),
     }
 }
 
+/// Prints the holders of the keys, and whether each has taken part.
 fn show_holders(keys: &Keys, settings: &Settings) -> Result<(), Error> {
     let records: Vec<Record> = keys
         .holders
@@ -302,8 +308,9 @@ fn show_holders(keys: &Keys, settings: &Settings) -> Result<(), Error> {
     settings.output.list(&records, "")
 }
 
-/// Fails if the operator has no share for any node: there is nothing else to report then.
-fn served(unsealer: &Unsealer, nodes: Vec<Visited>) -> Result<Vec<Visited>, Error> {
+/// Returns `nodes` unchanged, but fails if the operator has no share for any node, because there is nothing else to
+/// report then.
+fn require_share(unsealer: &Unsealer, nodes: Vec<NodeUnsealState>) -> Result<Vec<NodeUnsealState>, Error> {
     let keys: Vec<&Keys> = nodes
         .iter()
         .filter_map(|(_, node)| node.as_ref().ok())
@@ -314,7 +321,7 @@ fn served(unsealer: &Unsealer, nodes: Vec<Visited>) -> Result<Vec<Visited>, Erro
             return Ok(nodes);
         }
     }
-    let unknown = |visited: &Visited| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
+    let unknown = |visited: &NodeUnsealState| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
     match (keys.last(), nodes.first()) {
         (Some(keys), _) => Err(paper::no_share(keys, unsealer.name(), unsealer.has_paper())),
         (None, Some((_, Err(error)))) if nodes.iter().all(unknown) => Err(error
@@ -324,45 +331,46 @@ fn served(unsealer: &Unsealer, nodes: Vec<Visited>) -> Result<Vec<Visited>, Erro
     }
 }
 
+/// Runs `ceremony unseal`.
 async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Error> {
     let mut unsealer = unsealer(settings).await?;
     if paper {
         unsealer = unsealer.with_paper(paper::read()?);
     }
-    let stays = !plain && settings.output.for_people() && std::io::stdout().is_terminal();
-    let mut told = None;
+    let keeps_waiting = !plain && settings.output.for_people() && std::io::stdout().is_terminal();
+    let mut last_summary = None;
     loop {
         let mut nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
         if paper {
-            // Only an open node looks at the identity, and it needs no part.
-            let open = |visited: &Visited| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
+            // Only an unsealed node checks the identity, and such a node needs no part.
+            let open = |visited: &NodeUnsealState| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
             if !nodes.iter().all(open) {
                 nodes.retain(|visited| !open(visited));
             }
         }
-        // The open nodes know whether a silent one was declared lost.
+        // The unsealed nodes know whether an unreachable node was declared lost.
         let silent = nodes.iter().filter(|(_, visited)| visited.is_err()).count();
         if silent > 0 && 2 * silent < nodes.len() {
             let lost = lost(settings).await;
             nodes.retain(|(node, _)| !lost.contains(node));
             unsealer = unsealer.without(&lost);
         }
-        let nodes = served(&unsealer, nodes)?;
-        let now = summary(&nodes);
-        if told.as_ref() != Some(&now) {
-            let done = report(&unsealer, &nodes, settings)?;
-            say(&now);
-            if !stays || nodes.iter().all(|(_, node)| node.as_ref().is_ok_and(|node| node.open)) {
-                return Ok(done);
+        let nodes = require_share(&unsealer, nodes)?;
+        let current_summary = summary(&nodes);
+        if last_summary.as_ref() != Some(&current_summary) {
+            let exit_code = report(&unsealer, &nodes, settings)?;
+            say(&current_summary);
+            if !keeps_waiting || nodes.iter().all(|(_, node)| node.as_ref().is_ok_and(|node| node.open)) {
+                return Ok(exit_code);
             }
             say("waiting; Ctrl-C stops, and nodes keep your part");
-            told = Some(now);
+            last_summary = Some(current_summary);
         }
         sleep(CEREMONY_PAUSE).await;
     }
 }
 
-/// The nodes that operators declared lost; none if the cluster cannot say so yet.
+/// Returns the nodes that operators declared lost, or an empty set if the cluster cannot answer yet.
 async fn lost(settings: &Settings) -> BTreeSet<u16> {
     match connect(settings).await {
         Ok(client) => super::status::lost(&client.status().await),
@@ -370,25 +378,26 @@ async fn lost(settings: &Settings) -> BTreeSet<u16> {
     }
 }
 
-/// Shows the state of each node. Nodes that failed make the command fail, but only after all others were served.
-fn report(unsealer: &Unsealer, nodes: &[Visited], settings: &Settings) -> Result<u8, Error> {
+/// Shows the state of each node. A node that failed makes the command fail, but only after all other nodes were
+/// handled.
+fn report(unsealer: &Unsealer, nodes: &[NodeUnsealState], settings: &Settings) -> Result<u8, Error> {
     let region = |node: u16| unsealer.roster().node(node).map(|node| node.region.clone());
     let records: Vec<Record> = nodes
         .iter()
         .map(|(node, visited)| {
             let record = Record::new().with("node", *node).with("region", region(*node));
             match visited {
-                Ok(found) => {
-                    let opening = match found.open {
-                        true => found.keys.iter().rfind(|seen| seen.opens),
-                        false => opening(found).next(),
+                Ok(unsealing) => {
+                    let closest_keys = match unsealing.open {
+                        true => unsealing.keys.iter().rfind(|seen| seen.opens),
+                        false => closest_keys(unsealing).next(),
                     };
-                    let newest = found.keys.last();
-                    let by = opening.map(|seen| format!("{} of {}", seen.keys.needed, seen.keys.holders.len()));
+                    let newest = unsealing.keys.last();
+                    let by = closest_keys.map(|seen| format!("{} of {}", seen.keys.needed, seen.keys.holders.len()));
                     record
-                        .with("state", if found.open { "open" } else { "sealed" })
+                        .with("state", if unsealing.open { "open" } else { "sealed" })
                         .with("opens_by", by.unwrap_or_else(|| "token".to_owned()))
-                        .with("given", opening.filter(|_| !found.open).map(|seen| seen.given.len()))
+                        .with("given", closest_keys.filter(|_| !unsealing.open).map(|seen| seen.given.len()))
                         .with(
                             "confirmed",
                             newest.map(|seen| format!("{} of {}", seen.confirmed.len(), seen.keys.holders.len())),
@@ -425,6 +434,7 @@ fn report(unsealer: &Unsealer, nodes: &[Visited], settings: &Settings) -> Result
     Ok(if failed { Exit::Unavailable as u8 } else { DONE })
 }
 
+/// Formats an error and its causes as one line.
 fn reason(error: &Error) -> String {
     let because = error.because.iter().map(String::as_str);
     std::iter::once(error.message.as_str())
@@ -433,11 +443,11 @@ fn reason(error: &Error) -> String {
         .join(": ")
 }
 
-/// What operators still have to do; nodes that wait for the same thing are grouped.
-fn summary(nodes: &[Visited]) -> String {
+/// Describes what operators still have to do. Nodes that wait for the same thing are grouped.
+fn summary(nodes: &[NodeUnsealState]) -> String {
     let mut waiting: BTreeMap<String, Vec<u16>> = BTreeMap::new();
-    let mut waits = |node: u16, what: String| waiting.entry(what).or_default().push(node);
-    let generation = |found: &Unsealing| found.keys.last().map_or(0, |seen| seen.keys.generation);
+    let mut add_pending = |node: u16, task: String| waiting.entry(task).or_default().push(node);
+    let generation = |unsealing: &Unsealing| unsealing.keys.last().map_or(0, |seen| seen.keys.generation);
     let newest = nodes
         .iter()
         .filter_map(|(_, visited)| visited.as_ref().ok())
@@ -447,34 +457,34 @@ fn summary(nodes: &[Visited]) -> String {
         let found = match visited {
             Ok(found) => found,
             Err(error) if error.code == Code::DiskFull => {
-                waits(
+                add_pending(
                     *node,
                     format!("sealed; {}: make room there, then run this again", error.message),
                 );
                 continue;
             }
             Err(error) => {
-                let why = match error.code {
+                let cause = match error.code {
                     Code::Unreachable | Code::Timeout => "no answer",
                     _ => error.message.as_str(),
                 };
-                waits(*node, format!("{why}: start it, then run this again"));
+                add_pending(*node, format!("{cause}: start it, then run this again"));
                 continue;
             }
         };
         if found.open && found.by_operators && Some(generation(found)) < newest {
             let behind =
                 "it has earlier keys, and takes over the new ones within seconds; then run symbolon ceremony unseal";
-            waits(*node, behind.to_owned());
+            add_pending(*node, behind.to_owned());
             continue;
         }
-        if let (false, Some(more)) = (found.open, opening(found).next().and_then(KeysSeen::missing)) {
-            let others: BTreeSet<String> = opening(found)
+        if let (false, Some(more)) = (found.open, closest_keys(found).next().and_then(KeysSeen::missing)) {
+            let others: BTreeSet<String> = closest_keys(found)
                 .flat_map(|seen| others(&seen.keys, &seen.given))
                 .collect();
             let others = others.into_iter().collect::<Vec<_>>().join(", ");
             let wanted = counted(more, "more operator", "more operators");
-            waits(
+            add_pending(
                 *node,
                 format!("sealed; {wanted} must run symbolon ceremony unseal, of {others}"),
             );
@@ -484,15 +494,15 @@ fn summary(nodes: &[Visited]) -> String {
         {
             let others = names_of(&seen.keys, &seen.confirmed);
             let what = "the earlier keys open it too, until these operators have run symbolon ceremony unseal";
-            waits(*node, format!("{what}: {others}"));
+            add_pending(*node, format!("{what}: {others}"));
         }
     }
     if waiting.is_empty() {
         let by_token = nodes
             .iter()
             .all(|(_, node)| node.as_ref().is_ok_and(|node| node.keys.is_empty()));
-        let why = if by_token { ", each by its token alone" } else { "" };
-        return format!("all {} are open{why}", counted(nodes.len(), "node", "nodes"));
+        let suffix = if by_token { ", each by its token alone" } else { "" };
+        return format!("all {} are open{suffix}", counted(nodes.len(), "node", "nodes"));
     }
     let line = |(what, nodes): (&String, &Vec<u16>)| {
         let nodes: Vec<String> = nodes.iter().map(u16::to_string).collect();
@@ -501,18 +511,19 @@ fn summary(nodes: &[Visited]) -> String {
     waiting.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The keys that open a sealed node with the fewest further parts, newest first.
-fn opening(found: &Unsealing) -> impl Iterator<Item = &KeysSeen> {
-    let fewest = found.keys.iter().filter_map(KeysSeen::missing).min();
+/// Returns the keys that need the fewest additional parts to unseal a node, newest first.
+fn closest_keys(unsealing: &Unsealing) -> impl Iterator<Item = &KeysSeen> {
+    let fewest = unsealing.keys.iter().filter_map(KeysSeen::missing).min();
     let closest = move |seen: &&KeysSeen| seen.missing().is_some() && seen.missing() == fewest;
-    found.keys.iter().rev().filter(closest)
+    unsealing.keys.iter().rev().filter(closest)
 }
 
-/// Names of all holders except those at `places`.
+/// Returns the names of all holders except the holders at `places`, separated by commas.
 pub(crate) fn names_of(keys: &Keys, places: &[u16]) -> String {
     others(keys, places).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the names of all holders except the holders at `places`.
 fn others(keys: &Keys, places: &[u16]) -> impl Iterator<Item = String> {
     let others = (1..).zip(&keys.holders).filter(|(place, _)| !places.contains(place));
     others.map(|(_, holder)| holder.name.clone())

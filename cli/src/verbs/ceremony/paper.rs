@@ -1,4 +1,4 @@
-//! A share on paper: 24 words, of which the last holds a checksum, and a QR code of them.
+//! Paper backups of an unseal share: 24 words, the last of which includes a checksum, and a QR code of these words.
 
 use std::io::{IsTerminal as _, Read as _};
 
@@ -15,11 +15,11 @@ use symbolon_crypto::secret::Secret;
 use symbolon_wire::unseal::Keys;
 use zeroize::Zeroizing;
 
-use super::{Visited, names_of};
+use super::{NodeUnsealState, names_of};
 
-/// Words of one share.
-const WORDS: usize = 24;
-/// Most bytes that are read as words.
+/// The number of words in one share.
+const SHARE_WORDS: usize = 24;
+/// The maximum number of bytes that are read as the words of a share.
 const TEXT_BYTES_MAX: u64 = 4096;
 
 /// Shows this operator's share of the newest keys, only on a terminal.
@@ -28,7 +28,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
         return Err(usage("a share is shown on a terminal alone").next("symbolon ceremony share show"));
     }
     let unsealer = unsealer(settings).await?;
-    let keys = newest(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
+    let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
     let share = unsealer
         .share(&keys)?
         .ok_or_else(|| no_share(&keys, unsealer.name(), false))?;
@@ -54,9 +54,9 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let share = read()?;
     let unsealer = unsealer(settings).await?;
-    let keys = newest(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
+    let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
     let found = keys.find_share(&share).and_then(|share| keys.holder(share.place()));
-    let holder = found.ok_or_else(no_words)?;
+    let holder = found.ok_or_else(unknown_share_error)?;
     let record = Record::new()
         .with("operator", holder.name.as_str())
         .with("generation", keys.generation)
@@ -65,28 +65,28 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// The newest keys, by generation: they open the nodes, or will do so.
-fn newest(nodes: &[Visited]) -> Result<Keys, Error> {
+/// Returns the keys of the newest generation, which unseal the nodes now or will do so once confirmed.
+fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
     let seen = nodes.iter().filter_map(|(_, node)| node.as_ref().ok());
-    let newest = seen.flat_map(|node| &node.keys).max_by_key(|seen| seen.keys.generation);
-    match (newest, nodes.iter().find_map(|(_, node)| node.as_ref().err())) {
-        (Some(newest), _) => Ok(newest.keys.clone()),
+    let newest_keys = seen.flat_map(|node| &node.keys).max_by_key(|seen| seen.keys.generation);
+    match (newest_keys, nodes.iter().find_map(|(_, node)| node.as_ref().err())) {
+        (Some(newest_keys), _) => Ok(newest_keys.keys.clone()),
         (None, Some(error)) => Err(error.clone()),
         (None, None) => Err(usage("the nodes open by their tokens alone").next("symbolon ceremony init FILE")),
     }
 }
 
-/// The error for words that are no share of the nodes' keys.
-fn no_words() -> Error {
+/// Returns the error for valid words that are not a share of the nodes' keys.
+fn unknown_share_error() -> Error {
     usage("the words are right, and are no share of the keys that open the nodes now")
-        .because("they may be of earlier keys, or of another cluster")
+        .because("they may belong to earlier keys, or to another cluster")
         .next("symbolon ceremony share show")
 }
 
-/// The error for an identity or a paper without a share.
+/// Returns the error for an identity or a paper backup that holds no share of `keys`.
 pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
     if paper {
-        return no_words().next("look for the paper of the newest keys; an operator who has the identity needs none");
+        return unknown_share_error().next("look for the paper of the newest keys; an operator who has the identity needs none");
     }
     if keys.holders.iter().any(|holder| holder.name == name) {
         return usage(format!("the nodes' unseal keys are of an earlier identity of {name}"))
@@ -100,22 +100,23 @@ pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
         )
 }
 
+/// Encodes a share as BIP-39 words.
 fn words(share: &Secret<32>) -> Result<Zeroizing<String>, Error> {
     let mnemonic = Mnemonic::from_entropy_in(Language::English, share.expose());
     let mnemonic = mnemonic.map_err(|error| local(format!("the words: {error}")))?;
     Ok(Zeroizing::new(mnemonic.to_string()))
 }
 
-/// Reads the words of a share: from a terminal without showing them, else from standard input.
+/// Reads the words of a share from the terminal without echoing them, or else from standard input.
 pub(super) fn read() -> Result<Secret<32>, Error> {
     let failed = |error: std::io::Error| local(format!("the words cannot be read: {error}"));
     let mut text = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
     if std::io::stdin().is_terminal() {
         say(&format!(
-            "type the {WORDS} words; the first four letters of each are enough. They are not shown."
+            "type the {SHARE_WORDS} words; the first four letters of each are enough. They are not shown."
         ));
         let (hidden, mut count) = (Hidden::begin(), 0);
-        while count < WORDS {
+        while count < SHARE_WORDS {
             let line = hidden.ask(&format!("from word {}: ", count + 1))?;
             if line.trim().is_empty() {
                 break;
@@ -133,10 +134,10 @@ pub(super) fn read() -> Result<Secret<32>, Error> {
     parse(&text)
 }
 
-/// Reads the words. Numbers and line ends between them, as on paper, are ignored.
+/// Parses the words of a share. Numbers and line breaks between them, as on paper, are ignored.
 fn parse(text: &str) -> Result<Secret<32>, Error> {
     let list = Language::English.word_list();
-    let mut whole = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
+    let mut phrase = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
     let mut count = 0;
     let lower = Zeroizing::new(text.to_lowercase());
     for word in lower
@@ -151,35 +152,35 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
             let near: Vec<&str> = list
                 .iter()
                 .copied()
-                .filter(|known| is_near(known, word))
+                .filter(|known| is_typo_of(known, word))
                 .take(4)
                 .collect();
-            let refused = usage(format!("word {count} is not in the list"));
+            let error = usage(format!("word {count} is not in the list"));
             return Err(match near.is_empty() {
-                true => refused.next("look at the paper again; each word has three to eight letters"),
-                false => refused.next(format!("it may be {}", near.join(", or "))),
+                true => error.next("look at the paper again; each word has three to eight letters"),
+                false => error.next(format!("it may be {}", near.join(", or "))),
             });
         };
-        whole.push_str(found);
-        whole.push(' ');
+        phrase.push_str(found);
+        phrase.push(' ');
     }
-    if count != WORDS {
+    if count != SHARE_WORDS {
         return Err(
-            usage(format!("these are {count} words; a share has {WORDS}")).next("type all of them, in their order")
+            usage(format!("these are {count} words; a share has {SHARE_WORDS}")).next("type all of them, in their order")
         );
     }
-    let mnemonic = Mnemonic::parse_in_normalized(Language::English, whole.trim_end());
+    let mnemonic = Mnemonic::parse_in_normalized(Language::English, phrase.trim_end());
     let mnemonic = mnemonic.map_err(|_| {
         usage("the words do not fit together: one is another word of the list, or two have changed places")
             .next("compare each with the paper")
     })?;
     let (bytes, length) = mnemonic.to_entropy_array();
     let bytes = Zeroizing::new(bytes);
-    Secret::copy_from(bytes.get(..length).unwrap_or_default()).map_err(|wrong| local(wrong.to_string()))
+    Secret::copy_from(bytes.get(..length).unwrap_or_default()).map_err(|error| local(error.to_string()))
 }
 
-/// Whether the words differ in one letter that was left out, added or changed, or in two neighbours that were swapped.
-fn is_near(known: &str, word: &str) -> bool {
+/// Returns whether the words differ by one omitted, added or changed letter, or by two swapped adjacent letters.
+fn is_typo_of(known: &str, word: &str) -> bool {
     let (known, word) = (known.as_bytes(), word.as_bytes());
     let same = known.iter().zip(word).take_while(|(a, b)| a == b).count();
     let (known, word) = (
@@ -204,7 +205,7 @@ mod tests {
     #[test]
     fn words_come_back_however_they_stand_on_paper() {
         let words = words(&share()).unwrap();
-        assert_eq!(words.split(' ').count(), WORDS);
+        assert_eq!(words.split(' ').count(), SHARE_WORDS);
         let short: Vec<&str> = words.split(' ').map(|word| &word[..word.len().min(4)]).collect();
         let numbered: Vec<String> = (1..)
             .zip(words.split(' '))
@@ -225,9 +226,9 @@ mod tests {
         let words = words(&share()).unwrap();
         let mut list: Vec<&str> = words.split(' ').collect();
         list[6] = "abandno";
-        let refused = parse(&list.join(" ")).unwrap_err();
-        assert_eq!(refused.message, "word 7 is not in the list");
-        assert_eq!(refused.next.as_deref(), Some("it may be abandon"));
+        let error = parse(&list.join(" ")).unwrap_err();
+        assert_eq!(error.message, "word 7 is not in the list");
+        assert_eq!(error.next.as_deref(), Some("it may be abandon"));
         list.truncate(6);
         assert!(parse(&list.join(" ")).unwrap_err().message.contains("6 words"));
     }

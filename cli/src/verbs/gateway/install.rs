@@ -1,4 +1,5 @@
-//! `gateway install`: joins, writes a unit, starts it, and waits until programs would reach it.
+//! `gateway install`: joins the cluster, writes and starts a systemd unit, and waits until programs can reach the
+//! gateway.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use crate::verbs::join;
 use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, programs};
 use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, identity_word};
 
+/// The name of the gateway's systemd unit.
 const UNIT: &str = "symbolon-gateway.service";
 
 #[derive(Debug, Args)]
@@ -39,12 +41,13 @@ pub(super) struct Install {
     yes: bool,
 }
 
-/// Who the gateway is.
+/// The gateway's identity: the file of a machine that has joined, or an invitation that is still unused.
 enum GatewayIdentity {
     Joined(PathBuf),
     Invited(Box<Invitation>),
 }
 
+/// Returns the cluster's address and the gateway's identity. Reads an invitation if no gateway identity is configured.
 fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
     let is_gateway = |name: &str| name.rsplit('/').nth(1) == Some(GATEWAYS);
     if let Some(file) = settings
@@ -58,12 +61,12 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
     let invitation = Invitation::parse(&join::read().map_err(|error| error.next(next))?)?;
     if !is_gateway(invitation.name()) {
         return Err(usage(format!(
-            "this invitation is for {}, which is no gateway",
+            "this invitation is for {}, which is not a gateway",
             invitation.name()
         ))
         .next(next));
     }
-    let (cluster, file) = (invitation.endpoint().clone(), join::usual_file(&invitation, settings));
+    let (cluster, file) = (invitation.endpoint().clone(), join::default_identity_file(&invitation, settings));
     Ok(
         match Identity::load(&file).is_ok_and(|own| own.principal() == invitation.principal()) {
             true => (cluster, GatewayIdentity::Joined(file)),
@@ -72,7 +75,7 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
     )
 }
 
-/// Returns what the gateway needs in a sandbox.
+/// Returns the sandbox settings that the gateway needs.
 fn sandbox(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, Error> {
     let folders = programs(settings).folders;
     let own = folders.first().map(|folder| absolute(folder)).transpose()?;
@@ -86,7 +89,8 @@ fn sandbox(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, E
     })
 }
 
-/// Creates the folder for the user's programs. A sandboxed service sees later programs only if it was there at its start.
+/// Creates the directory for the user's rotation programs. A sandboxed service sees programs that are added later only
+/// if the directory existed when it started.
 fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
     let Some(folder) = sandbox.programs.first().filter(|folder| !folder.exists()) else {
         return Ok(());
@@ -96,48 +100,49 @@ fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
         .map_err(|error| failure::file(folder, &error))
 }
 
-pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, Error> {
+/// Runs `gateway install`.
+pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, Error> {
     let (cluster, who) = who(settings)?;
-    let socket = asked.place.socket(&cluster)?;
-    let place = asked.place.told(socket, &cluster)?;
-    let systemd = Systemd::new(asked.user)?;
-    let (unit, runs) = (systemd.path(UNIT), systemd.runs());
+    let socket = args.place.socket(&cluster)?;
+    let place = args.place.advertised_address(socket, &cluster)?;
+    let systemd = Systemd::new(args.user)?;
+    let (unit, is_running) = (systemd.path(UNIT), systemd.runs());
     // Otherwise the gateway itself may listen there.
     if !unit.exists() {
         listen(socket).await?;
     }
-    if runs && !asked.yes {
+    if is_running && !args.yes {
         agree::to(&format!("Write {}, and start it?", unit.display()))?;
     }
     let file = match who {
         GatewayIdentity::Joined(file) => file,
         GatewayIdentity::Invited(invitation) => join::accept(&invitation, None, settings).await?.file,
     };
-    let own = Identity::load(&file)?;
-    let contact = Contact::of(&own, &place);
+    let gateway_identity = Identity::load(&file)?;
+    let contact = Contact::of(&gateway_identity, &place);
     let mut verb = vec!["gateway".to_owned()];
     verb.extend(
-        asked
+        args
             .place
             .address
             .iter()
             .flat_map(|_| ["--address".to_owned(), place.clone()]),
     );
     verb.extend(
-        asked
+        args
             .place
             .listen
             .iter()
             .flat_map(|listen| ["--listen".to_owned(), listen.to_string()]),
     );
-    if !runs {
+    if !is_running {
         let (name, verb) = (&contact.name, shell_words(&verb));
         say(&format!(
             "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {verb}"
         ));
         return Ok(DONE);
     }
-    let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, asked.no_sandbox)?;
+    let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, args.no_sandbox)?;
     sandbox.iter().try_for_each(create_programs_folder)?;
     let mut words = vec![
         "--identity".to_owned(),
@@ -145,16 +150,16 @@ pub(super) async fn install(asked: &Install, settings: &Settings) -> Result<u8, 
         "--endpoint".to_owned(),
         cluster.to_string(),
     ];
-    // Programs that change secrets lie beside it.
+    // Rotation programs are stored next to the configuration file.
     if settings.user_file.exists() && sandbox.is_none() {
         words.extend(["--config".to_owned(), absolute(&settings.user_file)?]);
     }
     words.extend(verb);
     let answers = async {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            match served_by(&own, &contact).await {
-                Err(_) if begun.elapsed() < settings.timeout => tokio::time::sleep(Duration::from_millis(200)).await,
+            match served_by(&gateway_identity, &contact).await {
+                Err(_) if started.elapsed() < settings.timeout => tokio::time::sleep(Duration::from_millis(200)).await,
                 answer => return answer,
             }
         }

@@ -1,4 +1,4 @@
-//! `gateway`: the daemon near databases, which makes accounts for one run and changes passwords that are due.
+//! `gateway`: the daemon near the databases, which creates accounts for leases and rotates passwords that are due.
 
 mod install;
 pub(super) mod rights;
@@ -53,38 +53,40 @@ struct Place {
     listen: Option<SocketAddr>,
 }
 
+/// Parses `HOST` or `HOST:PORT`.
 fn address(text: &str) -> Result<(String, Option<u16>), &'static str> {
     let bare = text.trim_start_matches("https://").trim_end_matches('/');
     let url = Url::parse(&format!("gateway://{bare}"))
         .ok()
         .filter(|_| !bare.contains(['/', '@', '?', '#']));
-    let found = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port())));
-    found.ok_or("write HOST or HOST:PORT, such as gw-1.acme.example:8200")
+    let parsed = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port())));
+    parsed.ok_or("write HOST or HOST:PORT, such as gw-1.acme.example:8200")
 }
 
 impl Place {
-    /// Where to listen.
+    /// Returns the socket address to listen on.
     fn socket(&self, cluster: &Endpoint) -> Result<SocketAddr, Error> {
         Ok(match (self.listen, &self.address) {
             (Some(listen), _) => listen,
             (None, Some((host, port))) if host.starts_with('[') => ([0_u16; 8], port.unwrap_or(PORT)).into(),
             (None, Some((_, port))) => (Ipv4Addr::UNSPECIFIED, port.unwrap_or(PORT)).into(),
-            (None, None) => towards(cluster, PORT)?,
+            (None, None) => local_address_towards(cluster, PORT)?,
         })
     }
 
-    /// `HOST:PORT` for programs, of a gateway that listens there.
-    fn told(&self, socket: SocketAddr, cluster: &Endpoint) -> Result<String, Error> {
+    /// Returns the `HOST:PORT` that programs use to reach a gateway which listens on `socket`.
+    fn advertised_address(&self, socket: SocketAddr, cluster: &Endpoint) -> Result<String, Error> {
         Ok(match &self.address {
             Some((host, port)) => format!("{host}:{}", port.unwrap_or(socket.port())),
-            None if socket.ip().is_unspecified() => towards(cluster, socket.port())?.to_string(),
+            None if socket.ip().is_unspecified() => local_address_towards(cluster, socket.port())?.to_string(),
             None => socket.to_string(),
         })
     }
 }
 
-/// The address with which this machine reaches the cluster. The kernel tells it without sending anything.
-fn towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Error> {
+/// Returns the local address from which this machine reaches the cluster. The kernel determines it without sending
+/// anything.
+fn local_address_towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Error> {
     let own = |node: SocketAddr| {
         let socket = UdpSocket::bind(if node.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
         socket.connect(node).ok()?;
@@ -96,33 +98,35 @@ fn towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Error> {
         .filter_map(|host| host.to_socket_addrs().ok())
         .flatten();
     nodes.find_map(own).ok_or_else(|| {
-        usage("this machine has no way to the cluster, so its own address is unknown").next("--address HOST")
+        usage("this machine has no route to the cluster, so its own address is unknown").next("--address HOST")
     })
 }
 
+/// Binds the gateway's TCP listener.
 async fn listen(socket: SocketAddr) -> Result<TcpListener, Error> {
     TcpListener::bind(socket).await.map_err(|error| {
         let other = SocketAddr::new(socket.ip(), socket.port().wrapping_add(1));
         local(format!("the gateway cannot listen on {socket}: {error}"))
-            .next(format!("choose another place: --listen {other}"))
+            .next(format!("choose another address: --listen {other}"))
     })
 }
 
+/// Runs `gateway`.
 pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8, Error> {
-    if let Some(Verb::Install(asked)) = &gateway.verb {
-        return install::install(asked, settings).await;
+    if let Some(Verb::Install(args)) = &gateway.verb {
+        return install::install(args, settings).await;
     }
     let (cluster, client) = (endpoint(settings)?, connect_for_long(settings).await?);
     let listener = listen(gateway.place.socket(&cluster)?).await?;
     let socket = listener.local_addr().map_err(|error| local(error.to_string()))?;
-    let place = gateway.place.told(socket, &cluster)?;
+    let place = gateway.place.advertised_address(socket, &cluster)?;
     let Err(error) = serve(client, listener, &place, &programs(settings), |line| {
         say(&printable(line))
     })
     .await;
     Err(match error.code {
         Code::Denied => error
-            .next("an operator gives a gateway its identity and its rights: symbolon database add … --gateway NAME"),
+            .next("an operator gives a gateway its identity and its permissions: symbolon database add … --gateway NAME"),
         _ => error,
     })
 }

@@ -1,4 +1,4 @@
-//! Keeps the policies of gateways in step with their databases and rotations, and invites new gateways.
+//! Keeps the policies of gateways in sync with their databases and rotations, and invites new gateways.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use crate::verbs::saving::{Saving, deliver};
 
 /// The part of a gateway's SPIFFE ID before its name.
 pub(super) const GATEWAYS: &str = "gateway";
-const JOINS_WITHIN: Duration = Duration::from_secs(3_600);
-const REGISTERED_FOR: Duration = Duration::from_secs(365 * 86_400);
+const INVITATION_LIFETIME: Duration = Duration::from_secs(3_600);
+const REGISTRATION_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
 /// Where changed policies go.
 #[derive(Debug, Args)]
@@ -39,24 +39,27 @@ pub(crate) struct Signed {
     saving: Saving,
 }
 
-/// The name of a gateway on the command line.
+/// Parses the name of a gateway on the command line.
 pub(in crate::verbs) fn name(text: &str) -> Result<String, String> {
     match Path::parse(text) {
         Ok(_) if !text.contains('/') => Ok(text.to_owned()),
-        _ => Err("a gateway's name has small letters, digits, - and _, such as gw-1".to_owned()),
+        _ => Err("a gateway's name has lowercase letters, digits, - and _, such as gw-1".to_owned()),
     }
 }
 
-/// Changes that are checked, and not made yet.
+/// Changes to gateways that have been validated but not yet applied.
 pub(in crate::verbs) struct Plan<'a> {
+    /// The options for signing and saving the changes.
     signed: &'a Signed,
-    /// All gateways, as they will be.
+    /// The permissions of all gateways after the change.
     pub(in crate::verbs) rights: Vec<Rights>,
+    /// The current operators, the policy change and the invitation; `None` if there is nothing to submit.
     change: Option<(Operators, Option<PolicyChange>, Option<Invitation>)>,
 }
 
 impl Signed {
-    /// Applies `change` to the rights of each gateway. The one that is `named` is invited, if it is new.
+    /// Plans the result of applying `change` to the permissions of each gateway. The gateway `named` is invited if it
+    /// is new.
     pub(in crate::verbs) async fn plan(
         &self,
         client: &Client,
@@ -65,7 +68,7 @@ impl Signed {
         settings: &Settings,
     ) -> Result<Plan<'_>, Error> {
         let current = match while_waiting("asking for the policies", client.policies()).await {
-            // Only operators look after gateways.
+            // Only operators manage gateways.
             Err(error) if error.code == Code::Denied && named.is_none() => v1::PoliciesReply::default(),
             current => current?,
         };
@@ -89,14 +92,14 @@ impl Signed {
             }
         }
         rights.iter_mut().for_each(change);
-        let changed = rights.iter().filter(|one| !before.contains(one));
+        let changed = rights.iter().filter(|gateway_rights| !before.contains(gateway_rights));
         let files: Vec<_> = changed
-            .map(|one| (format!("gateway-{}.cedar", one.name()), one.policy()))
+            .map(|gateway_rights| (format!("gateway-{}.cedar", gateway_rights.name()), gateway_rights.policy()))
             .collect();
-        let made = (!files.is_empty())
+        let policy_change = (!files.is_empty())
             .then(|| PolicyChange::new(&self.policies, current, files))
             .transpose()?;
-        if made.is_none() && invited.is_none() {
+        if policy_change.is_none() && invited.is_none() {
             return Ok(Plan {
                 signed: self,
                 rights,
@@ -104,8 +107,8 @@ impl Signed {
             });
         }
         let operators = while_waiting("asking for the operators", client.operators()).await?;
-        if let Some(made) = &made {
-            made.may_write(MADE_BY)?;
+        if let Some(policy_change) = &policy_change {
+            policy_change.check_overwritable(MADE_BY)?;
             self.saving.check(operators.policy_signatures)?;
         }
         if invited.is_some() {
@@ -114,22 +117,24 @@ impl Signed {
         Ok(Plan {
             signed: self,
             rights,
-            change: Some((operators, made, invited)),
+            change: Some((operators, policy_change, invited)),
         })
     }
 }
 
+/// Returns whether a gateway is registered. Fails if the name belongs to another kind of principal, or its invitation
+/// has expired.
 async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
-    let all = while_waiting("asking for principals", client.principals())
+    let principals = while_waiting("asking for principals", client.principals())
         .await?
         .principals;
-    let Some(known) = all.iter().find(|one| one.name == gateway) else {
+    let Some(known) = principals.iter().find(|principal| principal.name == gateway) else {
         return Ok(false);
     };
     let reinvite_command = format!("symbolon agent remove {gateway}, and run this command again");
     match known.invited_until_ms {
         _ if known.kind != PrincipalKind::Gateway as u32 => {
-            return Err(usage(format!("{gateway} is registered, and is no gateway")).next("choose another name"));
+            return Err(usage(format!("{gateway} is registered, but not as a gateway")).next("choose another name"));
         }
         0 => {}
         until_ms if until_ms > client.now_ms() => say(&format!(
@@ -148,15 +153,15 @@ impl Plan<'_> {
         mut record: Record,
     ) -> Result<(Record, Vec<String>), Error> {
         let mut next = Vec::new();
-        let Some((operators, made, invited)) = self.change else {
+        let Some((operators, policy_change, invited)) = self.change else {
             return Ok((record, next));
         };
         let saving = &self.signed.saving;
         overdue::prepare(client).await?;
-        if let Some(made) = made {
-            record = record.with("policy", made.paths());
-            next.push(made.next());
-            made.put_in_force(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
+        if let Some(policy_change) = policy_change {
+            record = record.with("policy", policy_change.paths());
+            next.push(policy_change.next());
+            policy_change.write_and_submit(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
                 .await?;
         }
         if let Some(invited) = invited {
@@ -170,12 +175,12 @@ impl Plan<'_> {
                 kind: PrincipalKind::Gateway as u32,
                 owner: client.identity().name().to_owned(),
                 purpose: "leases and rotations".to_owned(),
-                expires_ms: now_ms + ms(REGISTERED_FOR),
+                expires_ms: now_ms + ms(REGISTRATION_LIFETIME),
                 ..v1::RegisterPrincipal::default()
             };
             deliver(
                 client,
-                invitation(client, &invited, register, now_ms + ms(signing + JOINS_WITHIN)),
+                invitation(client, &invited, register, now_ms + ms(signing + INVITATION_LIFETIME)),
                 needed,
                 &saving,
             )

@@ -1,4 +1,4 @@
-//! `database add|list|remove`: databases on which passwords rotate, and programs lease accounts.
+//! `database add|list|remove`: manages the databases on which passwords are rotated and programs lease accounts.
 
 use std::io::{IsTerminal, stdin};
 
@@ -21,7 +21,7 @@ use symbolon_wire::path::Path;
 
 use super::{all, retell};
 use crate::verbs::gateway::rights::{self, Signed};
-use crate::verbs::lease::{lent_accounts, wind_up};
+use crate::verbs::lease::{lent_accounts, drop_remaining_accounts};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Databases {
@@ -48,8 +48,8 @@ privileges that it needs.")]
     },
 }
 
-/// In place of a replica: there is none any more.
-const FORGET: &str = "none";
+/// The value of `--replica` that clears the list of replicas.
+const NO_REPLICAS: &str = "none";
 
 #[derive(Debug, Args)]
 pub(crate) struct Add {
@@ -72,6 +72,7 @@ pub(crate) struct Add {
     signed: Signed,
 }
 
+/// Runs a subcommand of `database`.
 pub(crate) async fn databases(verb: &Databases, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Databases::Add(add) => self::add(add, settings).await,
@@ -80,6 +81,7 @@ pub(crate) async fn databases(verb: &Databases, settings: &Settings) -> Result<u
     }
 }
 
+/// Runs `database add`.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let source = Source::parse(&add.password)?;
     let (address, admin) = Address::parse(&add.url).map_err(told)?;
@@ -95,7 +97,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     };
     let assign = |rights: &mut Rights| {
         if add.gateway.as_deref() == Some(rights.name()) {
-            let here = rotating.iter().filter(|(_, one)| one.by.database() == Some(&add.name));
+            let here = rotating.iter().filter(|(_, rotation)| rotation.by.database() == Some(&add.name));
             rights
                 .rotations
                 .extend(here.map(|(path, _)| (path.to_string(), add.name.clone())));
@@ -107,7 +109,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         .plan(&cluster.client, add.gateway.as_deref(), assign, settings)
         .await?;
     let password = password(source.as_ref(), &admin)?;
-    let replicas = add.replica.iter().filter(|named| *named != FORGET);
+    let replicas = add.replica.iter().filter(|named| *named != NO_REPLICAS);
     let replicas = replicas
         .map(|named| address.of_copy(named))
         .collect::<Result<Vec<_>, _>>();
@@ -116,19 +118,19 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let mut server = server.map_err(told)?;
     let version = server.version().await.map_err(told)?;
     server.may_create().await.map_err(told)?;
-    // What rotations need later.
+    // Rotations will need this later.
     server.lock(&admin).await.map_err(told)?;
     for replica in &replicas {
         let opened = while_waiting("logging in", log_in(replica, &admin, &password)).await;
         opened.map_err(|trouble| told(trouble).because("it copies the server that you add"))?;
     }
-    // The same account again, if it has one: none stays behind.
+    // Reuse the existing account, if there is one, so that none is left behind.
     let known: Option<(u64, Database)> = records::find(&cluster, path.as_str()).await.map_err(failed)?;
     let (after, mut record) = match known {
         Some((version, known)) if known.address == address => (Some(version), known),
         Some((_, known)) => {
-            let told = format!("{} is {} already", add.name, known.address);
-            return Err(usage(told).next("choose another name"));
+            let message = format!("{} is {} already", add.name, known.address);
+            return Err(usage(message).next("choose another name"));
         }
         None => {
             let new = Database {
@@ -144,8 +146,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     if !add.replica.is_empty() {
         record.replicas = replicas;
     }
-    // The record first: whatever happens now, it has the account's name and its password.
-    // An earlier call may have made the account with the password that is there.
+    // Write the record first, so that it has the account's name and password whatever happens next. An earlier call may
+    // have created the account with the stored password.
     let new = record.next.get_or_insert_with(Password::random);
     let new = Password::new(new.expose());
     write(&cluster, &path, &record, after).await?;
@@ -154,7 +156,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         Err(error) if error.code == Code::Denied => None,
         lent => Some(lent?),
     };
-    let making = async {
+    let setup = async {
         let accounts = server.make_manager(&record.user, &new).await?;
         if let Some(lent) = &lent {
             let left = server.leave_unused(&record.user, lent).await?;
@@ -166,7 +168,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
             }
         }
         let mut manager = log_in(&address, &record.user, &new).await?;
-        // An account that was dropped and made again needs a new membership.
+        // An account that was dropped and recreated needs a new membership.
         for account in lent.iter().flatten() {
             if let Err(trouble) = manager.may_lend(account).await {
                 say(&format!("warning: {}", printable(&told(trouble).in_one_line())));
@@ -174,13 +176,13 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         }
         Ok(accounts)
     };
-    let accounts = while_waiting("making an account", making).await.map_err(told)?;
+    let accounts = while_waiting("making an account", setup).await.map_err(told)?;
     (record.password, record.next) = (new, None);
     write(&cluster, &path, &record, None).await?;
     if accounts.is_empty() {
         say("warning: it may change no account yet; run this again once there is one");
     }
-    let shown = Record::new()
+    let result = Record::new()
         .with("name", add.name.as_str())
         .with("server", format!("{version} at {address}"))
         .with("account", record.user)
@@ -189,10 +191,10 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
             "replicas",
             record.replicas.iter().map(ToString::to_string).collect::<Vec<_>>(),
         );
-    let (shown, mut next) = plan.carry_out(&cluster.client, shown).await?;
-    settings.output.one(&shown)?;
+    let (result, mut next) = plan.carry_out(&cluster.client, result).await?;
+    settings.output.one(&result)?;
     if add.gateway.is_some() {
-        announce(&cluster, &add.name).await?;
+        write_gateways_record(&cluster, &add.name).await?;
         retell(&cluster).await?;
         next.push(format!(
             "for accounts that end with their program: symbolon lease add {}/ROLE --like ACCOUNT",
@@ -207,8 +209,9 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Writes the record in which a database's gateways enter themselves. One that runs already sees the change.
-async fn announce(cluster: &Cluster, name: &str) -> Result<(), Error> {
+/// Writes the record in which a database's gateways register themselves. A gateway that is already running sees the
+/// change.
+async fn write_gateways_record(cluster: &Cluster, name: &str) -> Result<(), Error> {
     let path = path_of(name);
     let (after, known): (_, Option<Gateways>) = records::find(cluster, &path).await.map_err(failed)?.unzip();
     records::write(cluster, &path, &known.unwrap_or_default(), after)
@@ -217,48 +220,52 @@ async fn announce(cluster: &Cluster, name: &str) -> Result<(), Error> {
         .map_err(failed)
 }
 
+/// Writes a database's record. Fails if somebody else has changed it concurrently.
 async fn write(cluster: &Cluster, path: &Path, record: &Database, after: Option<u64>) -> Result<(), Error> {
     match records::write(cluster, path.as_str(), record, after)
         .await
         .map_err(failed)?
     {
         true => Ok(()),
-        false => Err(usage("somebody else adds this database just now").next("run the command again")),
+        false => Err(usage("somebody else is adding this database right now").next("run the command again")),
     }
 }
 
+/// Reads the admin's password from `source`, or prompts for it.
 fn password(source: Option<&Source>, admin: &str) -> Result<Password, Error> {
     if source.is_none() && stdin().is_terminal() {
         let typed = Hidden::begin().ask(&format!("Password of {admin} (not shown): "))?;
         return Ok(Password::new(&typed));
     }
     let read = values::read(source)?;
-    let text = std::str::from_utf8(read.expose()).map_err(|_| usage("the password is no text"))?;
+    let text = std::str::from_utf8(read.expose()).map_err(|_| usage("the password is not valid UTF-8"))?;
     Ok(Password::new(text.trim_end_matches(['\r', '\n'])))
 }
 
+/// Runs `database list`.
 async fn list(settings: &Settings) -> Result<u8, Error> {
     let cluster = Cluster::new(connect(settings).await?);
-    let mut all = Vec::new();
+    let mut database_records = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(DATABASES)).await? {
         let name = path.as_str().trim_start_matches(DATABASES).trim_start_matches('/');
-        // Removed records still show in their folder.
-        if let Some((_, one)) = records::find::<_, Database>(&cluster, path.as_str())
+        // Removed records are still listed in their folder.
+        if let Some((_, database)) = records::find::<_, Database>(&cluster, path.as_str())
             .await
             .map_err(failed)?
         {
-            all.push(
+            database_records.push(
                 Record::new()
                     .with("name", name)
-                    .with("address", one.address.to_string())
-                    .with("account", one.user),
+                    .with("address", database.address.to_string())
+                    .with("account", database.user),
             );
         }
     }
-    settings.output.list(&all, "no database yet: symbolon database add")?;
+    settings.output.list(&database_records, "no database yet: symbolon database add")?;
     Ok(DONE)
 }
 
+/// Runs `database remove`.
 async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&format!("{DATABASES}/{name}"))?;
     let cluster = Cluster::new(connect_for_long(settings).await?);
@@ -266,10 +273,10 @@ async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
     if let Some((secret, _)) = all(&cluster)
         .await?
         .iter()
-        .find(|(_, one)| one.by.database() == Some(name))
+        .find(|(_, rotation)| rotation.by.database() == Some(name))
     {
-        let told = usage(format!("the login at {secret} rotates there"));
-        return Err(told.next(format!("symbolon rotation remove {secret}")));
+        let error = usage(format!("the login at {secret} rotates there"));
+        return Err(error.next(format!("symbolon rotation remove {secret}")));
     }
     let plan = signed
         .plan(
@@ -279,13 +286,13 @@ async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
             settings,
         )
         .await?;
-    wind_up(&cluster, name, &database).await?;
+    drop_remaining_accounts(&cluster, name, &database).await?;
     cluster.client.destroy(path.as_str(), &[]).await?;
     let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
     say(&format!("{name} is removed; its account stays on the server"));
     say_next(&next);
     say(&format!(
-        "  next     let its admin lock {}; to drop it may take rights from the accounts that it made",
+        "  next     let its admin lock {}; dropping it may revoke permissions from the accounts that it created",
         database.user
     ));
     Ok(DONE)

@@ -1,4 +1,4 @@
-//! `rotation install`: a systemd timer that does what is due, each hour.
+//! `rotation install`: writes a systemd timer that runs the due rotations every hour.
 
 use std::path::Path;
 
@@ -9,10 +9,12 @@ use symbolon_cli_common::settings::Settings;
 use super::TIMER;
 use symbolon_cli_common::systemd::{Systemd, absolute, login, service};
 
+/// The name of the systemd service that the timer starts.
 const SERVICE: &str = "symbolon-rotation.service";
-const ABOUT: &str = "Change passwords that are due";
+/// The description in both systemd units.
+const DESCRIPTION: &str = "Change passwords that are due";
 
-/// Writes the units for this user, or for the machine if that is root.
+/// Writes the systemd units: user units, or system units when run as root.
 pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8, Error> {
     let mut words = login(settings, None)?;
     words.extend(["rotation", "run"].map(str::to_owned));
@@ -20,13 +22,13 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
         words.extend(["--metrics".to_owned(), absolute(metrics)?]);
     }
     let timer = format!(
-        "[Unit]\nDescription={ABOUT}\n\n\
+        "[Unit]\nDescription={DESCRIPTION}\n\n\
          [Timer]\nOnCalendar=hourly\nRandomizedDelaySec=10min\nPersistent=true\n\n\
          [Install]\nWantedBy=timers.target\n"
     );
     let systemd = Systemd::new(false)?;
     let first_lines = format!("Type=oneshot\n{}", systemd.pass_on_proxy(SERVICE)?);
-    for (unit, text) in [(SERVICE, service(ABOUT, &first_lines, &words)?), (TIMER, timer)] {
+    for (unit, text) in [(SERVICE, service(DESCRIPTION, &first_lines, &words)?), (TIMER, timer)] {
         systemd.write(unit, &text)?;
         say(&format!("wrote {}", systemd.path(unit).display()));
     }

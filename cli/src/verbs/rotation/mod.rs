@@ -1,4 +1,4 @@
-//! `rotation add|list|run|pause|resume|remove|install`: passwords that change themselves.
+//! `rotation add|list|run|pause|resume|remove|install`: automatic rotation of passwords and API keys.
 
 pub(crate) mod databases;
 mod install;
@@ -28,10 +28,10 @@ use symbolon_wire::path::Path;
 
 use crate::verbs::gateway::rights::{self, Signed};
 
-/// The unit of `rotation install`.
+/// The systemd timer unit that `rotation install` writes.
 pub(super) const TIMER: &str = "symbolon-rotation.timer";
-/// More often, programs could not follow.
-const EVERY_MIN: Duration = Duration::from_secs(3600);
+/// The minimum interval between rotations. Programs could not keep up with a shorter one.
+const INTERVAL_MIN: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Rotations {
@@ -122,9 +122,10 @@ pub(crate) struct Run {
     metrics: Option<PathBuf>,
 }
 
+/// Runs a subcommand of `rotation`.
 pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u8, Error> {
     match verb {
-        Rotations::Add(add) => self::add_one(add, settings).await,
+        Rotations::Add(add) => self::add_rotation(add, settings).await,
         Rotations::List => list(settings).await,
         Rotations::Run(run) => match &run.path {
             Some(path) => run_now(path, run.leaked, settings).await,
@@ -134,17 +135,17 @@ pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u
         Rotations::Resume { path } => pause(path, false, settings).await,
         Rotations::Remove { path, signed } => remove(path, signed, settings).await,
         Rotations::Install { metrics } => {
-            // What the timer will do, as this user.
+            // Try what the timer will do, as this user.
             all(&Cluster::new(connect(settings).await?)).await?;
             install::install(metrics.as_deref(), settings)
         }
     }
 }
 
-async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
-    if new.every < EVERY_MIN {
+async fn add_rotation(new: &Add, settings: &Settings) -> Result<u8, Error> {
+    if new.every < INTERVAL_MIN {
         return Err(usage(
-            "--every is at least an hour: programs need time to take up the new login",
+            "--every is at least an hour: programs need time to pick up the new credentials",
         ));
     }
     let path = secret_path(&new.path)?;
@@ -177,7 +178,7 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
     let every_s = new.every.as_secs();
     let added = match (&new.database, &new.program) {
         (Some(name), _) => {
-            let others = logins(&cluster).await?;
+            let others = rotating_logins(&cluster).await?;
             let adding = add(&cluster, path.as_str(), (name, every_s), &others, now_ms);
             while_waiting("trying both accounts", adding).await
         }
@@ -190,7 +191,7 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
     let added = added.map_err(failed)?;
     retell(&cluster).await?;
     let (record, mut next) = plan
-        .carry_out(&cluster.client, listed(path.as_str(), &added, times))
+        .carry_out(&cluster.client, rotation_record(path.as_str(), &added, times))
         .await?;
     settings.output.one(&record)?;
     if has_gateway {
@@ -206,26 +207,27 @@ async fn add_one(new: &Add, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// The logins that rotate already.
-async fn logins(cluster: &Cluster) -> Result<Vec<RotatingLogin>, Error> {
-    let mut found = Vec::new();
-    for (path, one) in all(cluster).await? {
+/// Returns the database credentials that already have a rotation.
+async fn rotating_logins(cluster: &Cluster) -> Result<Vec<RotatingLogin>, Error> {
+    let mut credentials = Vec::new();
+    for (path, rotation) in all(cluster).await? {
         if let By::Database {
             name,
             accounts: [owner, _],
-        } = one.by
+        } = rotation.by
         {
             let database = database(cluster, &name).await.map_err(failed)?;
-            found.push((path.to_string(), database.address, owner));
+            credentials.push((path.to_string(), database.address, owner));
         }
     }
-    Ok(found)
+    Ok(credentials)
 }
 
-/// Names the folder with a user's programs for a service that runs as another user.
+/// The environment variable that names a user's directory of rotation programs, for a service that runs as another
+/// user.
 pub(super) const PROGRAMS_VARIABLE: &str = "SYMBOLON_ROTATION_PROGRAMS";
 
-/// Where this machine keeps programs that change secrets: beside the configuration files.
+/// Returns the directories of rotation programs on this machine, which are next to the configuration files.
 pub(super) fn programs(settings: &Settings) -> Programs {
     let own = std::env::var_os(PROGRAMS_VARIABLE)
         .map_or_else(|| settings.user_file.with_file_name("rotation"), PathBuf::from);
@@ -235,12 +237,12 @@ pub(super) fn programs(settings: &Settings) -> Programs {
     }
 }
 
-fn listed(path: &str, rotation: &Rotation, times: Times) -> Record {
+fn rotation_record(path: &str, rotation: &Rotation, times: Times) -> Record {
     let now_ms = times.now_ms;
     let state = match &rotation.held_up {
         _ if rotation.paused => "paused".to_owned(),
         _ if times.is_stale(rotation) => "stale since the cluster was restored: symbolon rotation run".to_owned(),
-        Some(why) => why.clone(),
+        Some(reason) => reason.clone(),
         None if rotation.is_under_way() => "under way".to_owned(),
         None if rotation.due_ms() + LATE_MS < now_ms => "overdue: no gateway or timer runs it".to_owned(),
         None => "ok".to_owned(),
@@ -258,25 +260,28 @@ fn listed(path: &str, rotation: &Rotation, times: Times) -> Record {
         .with("state", state)
 }
 
-fn tell(news: Result<String, Error>) {
+/// Prints a progress message or an error.
+fn print_outcome(news: Result<String, Error>) {
     news.map_or_else(|error| show(&error), |news| say(&news));
 }
 
 async fn retell(cluster: &Cluster) -> Result<(), Error> {
-    rotations::retell(&cluster.client, Sees::All, &tell).await.map(drop)
+    rotations::retell(&cluster.client, Sees::All, &print_outcome).await.map(drop)
 }
 
+/// Returns all rotations, each with the path of its secret.
 async fn all(cluster: &Cluster) -> Result<Vec<(Path, Rotation)>, Error> {
-    while_waiting("listing", rotations::all(&cluster.client, &tell)).await
+    while_waiting("listing", rotations::all(&cluster.client, &print_outcome)).await
 }
 
+/// Runs `rotation list`.
 async fn list(settings: &Settings) -> Result<u8, Error> {
     let cluster = Cluster::new(connect_for_long(settings).await?);
     let times = Times::of(&cluster.client).await;
     let all = all(&cluster).await?;
     let records: Vec<Record> = all
         .iter()
-        .map(|(path, one)| listed(path.as_str(), one, times))
+        .map(|(path, rotation)| rotation_record(path.as_str(), rotation, times))
         .collect();
     settings
         .output
@@ -284,6 +289,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
+/// Rotates one secret immediately, even if it is not due.
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = Cluster::checking(connect_for_long(settings).await?).await?;
@@ -292,7 +298,7 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
         leaked,
         now_ms: Times::of(&cluster.client).await.now_ms,
     };
-    let tell = |step| {
+    let report_step = |step| {
         say(match step {
             Step::Recorded => "made     a new password",
             Step::Changed => "changed  it where it counts",
@@ -302,41 +308,44 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
             Step::Waits => "waits    another process may be at work on it, or has just been killed",
         });
     };
-    if leaked && let Err(error) = note_leak(&cluster, &path).await {
+    if leaked && let Err(error) = record_leak(&cluster, &path).await {
         say(&format!(
             "warning: programs under run --restart will restart after their delay, not immediately: {}",
             error.message
         ));
     }
-    let done = run(&cluster, &programs(settings), path.as_str(), request, &tell).await;
+    let result = run(&cluster, &programs(settings), path.as_str(), request, &report_step).await;
     retell(&cluster).await?;
-    match done.map_err(failed)? {
+    match result.map_err(failed)? {
         Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(until_ms, request.now_ms))),
         outcome => say(&ended(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
     }
     Ok(DONE)
 }
 
-/// Notes which versions have leaked. Programs under `run --restart` then start anew at once, since their login works no more.
-async fn note_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
+/// Records which versions have leaked. Programs under `run --restart` then restart immediately, because their
+/// credentials no longer work.
+async fn record_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
     let latest = cluster.client.metadata(path.as_str()).await?.latest;
     let mut change = MetadataChange::default();
     change.set.insert(LEAKED.to_owned(), (latest + 1).to_string());
     cluster.client.set_metadata(path.as_str(), &change).await.map(drop)
 }
 
+/// Runs all rotations that are due, and writes the metrics file if one is given.
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
     let client = connect_for_long(settings).await?;
-    let all = rotations::run_due(&client, &programs(settings), Sees::All, &tell).await?;
+    let all = rotations::run_due(&client, &programs(settings), Sees::All, &print_outcome).await?;
     if let Some(file) = metrics {
         replace_file(file, of_rotations(&all, client.now_ms()).as_bytes(), Readers::All)?;
     }
-    Ok(match all.iter().any(|(_, one)| !one.paused && one.held_up.is_some()) {
+    Ok(match all.iter().any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some()) {
         true => Exit::Failure as u8,
         false => DONE,
     })
 }
 
+/// Pauses or resumes a rotation.
 async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = Cluster::new(connect(settings).await?);
@@ -347,17 +356,18 @@ async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Erro
     Ok(DONE)
 }
 
+/// Runs `rotation remove`.
 async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = Cluster::new(connect(settings).await?);
     let (_, old) = rotation(&cluster, path.as_str()).await.map_err(failed)?;
-    // Of all that is under way, only this could lock programs out.
+    // Of all unfinished steps, only this one could lock programs out.
     let prints_value = matches!(old.by, By::Program { prints_value: true, .. });
     if old.call.as_ref().is_some_and(|call| call.is_taken || !prints_value) {
-        let told = usage(format!(
+        let error = usage(format!(
             "a program may have changed the value, and {path} does not have the new one yet"
         ));
-        return Err(told.next(format!(
+        return Err(error.next(format!(
             "symbolon rotation run {path}; until that works: symbolon rotation pause {path}"
         )));
     }
