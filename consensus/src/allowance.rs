@@ -8,44 +8,45 @@ use tokio::time::Instant;
 
 use crate::sync::lock;
 
-/// Allows each member `burst` actions at once, and one more every `every`. Clones share the counts.
+/// A rate limiter that allows each member a burst of `burst` actions, and one more action per `refill_interval`. Clones
+/// share the counts.
 #[derive(Clone, Debug)]
 pub struct Allowance {
     burst: u32,
-    every: Duration,
-    /// When each member has its full allowance again.
-    whole_at: Arc<Mutex<BTreeMap<u64, Instant>>>,
+    refill_interval: Duration,
+    /// The time at which each member's allowance is full again.
+    full_at: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
 impl Allowance {
-    /// Allows each member `burst` actions at once, and one more every `every`.
+    /// Creates a rate limiter that allows each member a burst of `burst` actions, and one more per `refill_interval`.
     #[must_use]
-    pub fn new(burst: u32, every: Duration) -> Self {
+    pub fn new(burst: u32, refill_interval: Duration) -> Self {
         Self {
             burst,
-            every,
-            whole_at: Arc::default(),
+            refill_interval,
+            full_at: Arc::default(),
         }
     }
 
-    /// Takes one action from the member's allowance. `false` if none is left.
+    /// Takes one action from the member's allowance. Returns `false` if none is left.
     #[must_use]
     pub fn take(&self, member: u64) -> bool {
         self.take_many(member, 1)
     }
 
-    /// Takes `times` actions from the member's allowance. `false`, and nothing is taken, if fewer are left.
+    /// Takes `times` actions from the member's allowance. If fewer are left, takes nothing and returns `false`.
     #[must_use]
     pub fn take_many(&self, member: u64, times: usize) -> bool {
         let times = u32::try_from(times).unwrap_or(u32::MAX);
         let now = Instant::now();
-        let mut whole_at = lock(&self.whole_at);
-        let whole = whole_at.get(&member).map_or(now, |at| (*at).max(now)) + self.every.saturating_mul(times);
-        let may = whole.duration_since(now) <= self.every * self.burst;
-        if may {
-            whole_at.insert(member, whole);
+        let mut full_at = lock(&self.full_at);
+        let new_full_at = full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(times);
+        let allowed = new_full_at.duration_since(now) <= self.refill_interval * self.burst;
+        if allowed {
+            full_at.insert(member, new_full_at);
         }
-        may
+        allowed
     }
 }
 
@@ -73,10 +74,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_that_sends_many_false_claims_is_ignored_for_a_while() {
         let checks = Allowance::new(2000, Duration::from_millis(1));
-        let taken = |node, each| (0..100_000).filter(|_| checks.take_many(node, each)).count();
-        assert_eq!((taken(1, 64), taken(2, 1)), (31, 2000));
+        let count_allowed = |node, batch_size| (0..100_000).filter(|_| checks.take_many(node, batch_size)).count();
+        assert_eq!((count_allowed(1, 64), count_allowed(2, 1)), (31, 2000));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!((taken(1, 1), taken(2, 1)), (1016, 1000));
+        assert_eq!((count_allowed(1, 1), count_allowed(2, 1)), (1016, 1000));
         assert!(!checks.take_many(3, usize::MAX));
     }
 }

@@ -1,4 +1,5 @@
-//! openraft's state machine: applies entries in batches, extends the chain, and freezes the state at marking entries.
+//! openraft's state machine. It applies entries in batches, extends the hash chain, and freezes the state at each mark
+//! (an entry that marks a snapshot).
 
 use std::io;
 use std::sync::{Arc, Mutex, Weak};
@@ -27,29 +28,29 @@ use crate::types::{
 /// The state machine openraft drives.
 pub(crate) struct StateAdapter {
     shared: Arc<Shared>,
-    /// Used by one task only; the lock is there to make the type `Sync`.
+    /// The application. Only one task uses it; the lock is there to make the type `Sync`.
     machine: Mutex<Box<dyn StateMachine>>,
     chain_start: ChainValue,
-    /// `None` before the first entry.
+    /// How far the log has been applied, or `None` before the first entry.
     applied: Option<AppliedState>,
     /// Cache of records in the store. Emptied after a failure, and when a snapshot replaces the state.
-    known: RecordCache,
+    record_cache: RecordCache,
 }
 
-/// Shared with snapshot builders and with the task that describes marks.
+/// The state that is shared with snapshot builders and with the tasks that describe marks.
 struct Shared {
     store: Arc<dyn Storage>,
     progress: Arc<Progress>,
     fault: Arc<FaultCell>,
     incarnation: u64,
     snapshots: Mutex<Snapshots>,
-    /// Tasks that describe marked states. One mark at a time, because each keeps a state and reads all of it. The tasks
-    /// end with the member.
+    /// The tasks that describe marked states, that is, compute their [`SnapshotMeta`]. Only one mark is described at a
+    /// time, because each task keeps a state and reads all of it. The tasks stop when the member stops.
     describing: Mutex<JoinSet<()>>,
     marks: watch::Sender<Option<SnapshotMeta>>,
 }
 
-/// Kept states whose state root is known.
+/// The frozen states whose state root is known.
 #[derive(Default)]
 struct Snapshots {
     /// The snapshot that replication sends.
@@ -58,6 +59,7 @@ struct Snapshots {
     marked: Option<RetainedSnapshot>,
 }
 
+/// A frozen state together with its description.
 #[derive(Clone)]
 struct RetainedSnapshot {
     meta: SnapshotMeta,
@@ -65,7 +67,7 @@ struct RetainedSnapshot {
 }
 
 impl RetainedSnapshot {
-    fn hand_out(&self) -> RaftSnapshot {
+    fn to_raft_snapshot(&self) -> RaftSnapshot {
         RaftSnapshot {
             meta: self.meta.raft(),
             snapshot: SnapshotData {
@@ -77,21 +79,21 @@ impl RetainedSnapshot {
 }
 
 /// Arguments of [`StateAdapter::open`].
-pub(crate) struct Opening {
+pub(crate) struct OpenArgs {
     pub(crate) store: Arc<dyn Storage>,
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) fault: Arc<FaultCell>,
     pub(crate) chain_start: ChainValue,
     pub(crate) incarnation: u64,
-    /// Up to where the log is purged, and where it ends.
+    /// The last purged entry and the last entry of the log.
     pub(crate) log: LogState<TypeConfig>,
 }
 
 impl StateAdapter {
     /// Continues from the state in the store. Also returns a channel that announces newly described marks.
-    pub(crate) fn open(opening: Opening) -> Result<(Self, watch::Receiver<Option<SnapshotMeta>>), Fatal> {
-        let Opening {
+    pub(crate) fn open(args: OpenArgs) -> Result<(Self, watch::Receiver<Option<SnapshotMeta>>), Fatal> {
+        let OpenArgs {
             store,
             mut machine,
             progress,
@@ -99,7 +101,7 @@ impl StateAdapter {
             chain_start,
             incarnation,
             log,
-        } = opening;
+        } = args;
         let applied = store.applied()?.as_deref().map(AppliedState::decode).transpose()?;
         let index = applied.as_ref().map_or(0, |state| state.last.index);
         {
@@ -123,19 +125,20 @@ impl StateAdapter {
             machine: Mutex::new(machine),
             chain_start,
             applied,
-            known: RecordCache::default(),
+            record_cache: RecordCache::default(),
         };
-        adapter.take_up_snapshots(&log)?;
+        adapter.load_snapshots(&log)?;
         Ok((adapter, watcher))
     }
 
-    /// Loads the states kept before a restart. Describes one that is newer than the last described mark.
-    fn take_up_snapshots(&self, log: &LogState<TypeConfig>) -> Result<(), StoreFault> {
+    /// Loads the states that were frozen before a restart. If one is newer than the last described mark, starts to
+    /// describe it.
+    fn load_snapshots(&self, log: &LogState<TypeConfig>) -> Result<(), StoreFault> {
         let shared = &self.shared;
-        let described = |slot| -> Result<Option<SnapshotMeta>, StoreFault> {
+        let load_meta = |slot| -> Result<Option<SnapshotMeta>, StoreFault> {
             Ok(shared.store.slot(slot)?.and_then(|bytes| SnapshotMeta::decode(&bytes)))
         };
-        let (current, marked) = (described(Slot::Snapshot)?, described(Slot::Mark)?);
+        let (current, marked) = (load_meta(Slot::Snapshot)?, load_meta(Slot::Mark)?);
         // A crash between the installation of a received snapshot and its adoption leaves an older one here. openraft
         // starts only with a snapshot of all that the log lacks; without any, it builds one.
         let applied = self.applied.as_ref().map(|state| state.last);
@@ -145,19 +148,19 @@ impl StateAdapter {
             log.last_purged_log_id
         };
         let current = current.filter(|meta| Some(log_id(meta.term, meta.index)) >= missing);
-        let mut kept = Vec::new();
+        let mut retained_indices = Vec::new();
         let mut snapshots = lock(&shared.snapshots);
         for frozen in shared.store.frozen()? {
             let index = frozen.index();
-            let of = |meta: &Option<SnapshotMeta>| meta.clone().filter(|meta| meta.index == index);
-            let found = (of(&current), of(&marked));
-            if let Some(meta) = found.0.clone() {
+            let if_same_index = |meta: &Option<SnapshotMeta>| meta.clone().filter(|meta| meta.index == index);
+            let metas = (if_same_index(&current), if_same_index(&marked));
+            if let Some(meta) = metas.0.clone() {
                 snapshots.current = Some(RetainedSnapshot {
                     meta,
                     frozen: Arc::clone(&frozen),
                 });
             }
-            if let Some(meta) = found.1.clone() {
+            if let Some(meta) = metas.1.clone() {
                 shared.marks.send_replace(Some(meta.clone()));
                 snapshots.marked = Some(RetainedSnapshot {
                     meta,
@@ -165,24 +168,24 @@ impl StateAdapter {
                 });
             }
             let newer = marked.as_ref().is_none_or(|meta| meta.index < index);
-            if found == (None, None) && newer {
+            if metas == (None, None) && newer {
                 shared.describe_in_background(frozen);
-            } else if found == (None, None) {
+            } else if metas == (None, None) {
                 continue;
             }
-            kept.push(index);
+            retained_indices.push(index);
         }
         drop(snapshots);
-        shared.store.forget_frozen(u64::MAX, &kept)
+        shared.store.forget_frozen(u64::MAX, &retained_indices)
     }
 
-    /// A weak reference that no longer upgrades once nothing uses the state.
+    /// Returns a weak reference that no longer upgrades once nothing uses the state.
     pub(crate) fn usage(&self) -> Weak<dyn Send + Sync> {
         let shared: Arc<dyn Send + Sync> = Arc::<Shared>::clone(&self.shared);
         Arc::downgrade(&shared)
     }
 
-    fn fatal(&self, fatal: Fatal) -> io::Error {
+    fn to_io_error(&self, fatal: Fatal) -> io::Error {
         match fatal {
             Fatal::Store(fault) => self.shared.fault.note(fault),
             other @ (Fatal::Inconsistent { .. } | Fatal::TooOld { .. }) => io::Error::other(other),
@@ -207,7 +210,7 @@ impl StateAdapter {
         let mut mark = false;
 
         let view = shared.store.view();
-        let mut overlay = Overlay::over(&*view, std::mem::take(&mut self.known));
+        let mut overlay = Overlay::over(&*view, std::mem::take(&mut self.record_cache));
         for entry in batch {
             let (kind, payload) = kind_and_bytes(&entry.payload);
             let (term, index) = (term_of(&entry.log_id), entry.log_id.index);
@@ -234,7 +237,7 @@ impl StateAdapter {
                 break;
             }
         }
-        let (changes, known) = overlay.into_changes()?;
+        let (changes, record_cache) = overlay.into_changes()?;
         drop(view);
         let Some(last) = last else { return Ok(replies) };
         let state = AppliedState {
@@ -243,11 +246,11 @@ impl StateAdapter {
             membership,
         };
         shared.store.commit(changes, &chain_values, state.encode())?;
-        self.known = known;
+        self.record_cache = record_cache;
         self.applied = Some(state);
         // Publish before waking the readers that wait for this index, so that they see what the batch decided, such as
-        // changed rights. And publish before freezing the state, which takes a while: until then readers find records
-        // that they cannot use yet.
+        // changed permissions. Also publish before freezing the state, which takes a while: until then readers find
+        // records that they cannot use yet.
         machine.published(last.index);
         shared.progress.apply(last.index);
         let busy = mark && shared.progress.describing();
@@ -323,7 +326,7 @@ impl StateAdapter {
         };
         self.stage_names(&mut *staging).await?;
         let applied = meta.applied();
-        self.known = RecordCache::default();
+        self.record_cache = RecordCache::default();
         staging.install(meta.index, meta.chain, applied.encode())?;
         self.applied = Some(applied);
         {
@@ -345,12 +348,12 @@ impl Shared {
     /// Computes the state root of a mark while more entries are applied, then announces it.
     fn describe_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
         let (shared, incarnation) = (Arc::downgrade(self), self.incarnation);
-        let under_way = self.progress.describe();
+        let guard = self.progress.describe();
         let mut describing = lock(&self.describing);
         // Finished tasks take memory until they are joined.
         while describing.try_join_next().is_some() {}
         describing.spawn(async move {
-            let _under_way = under_way;
+            let _guard = guard;
             let index = frozen.index();
             let described = describe(&*frozen, incarnation).await;
             let Some(shared) = shared.upgrade() else { return };
@@ -365,40 +368,40 @@ impl Shared {
         });
     }
 
-    async fn remember_mark(&self, kept: RetainedSnapshot) -> Result<(), StoreFault> {
+    async fn remember_mark(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         if lock(&self.snapshots)
             .marked
             .as_ref()
-            .is_some_and(|newer| newer.meta.index >= kept.meta.index)
+            .is_some_and(|newer| newer.meta.index >= snapshot.meta.index)
         {
             return Ok(());
         }
-        self.set(Slot::Mark, kept.meta.encode()).await?;
-        let meta = kept.meta.clone();
-        lock(&self.snapshots).marked = Some(kept);
-        self.forget_others()?;
+        self.write_slot(Slot::Mark, snapshot.meta.encode()).await?;
+        let meta = snapshot.meta.clone();
+        lock(&self.snapshots).marked = Some(snapshot);
+        self.delete_unused_states()?;
         self.marks.send_replace(Some(meta));
         Ok(())
     }
 
-    /// Makes a kept state the snapshot that replication sends.
-    async fn adopt(&self, kept: RetainedSnapshot) -> Result<(), StoreFault> {
-        self.set(Slot::Snapshot, kept.meta.encode()).await?;
-        lock(&self.snapshots).current = Some(kept);
-        self.forget_others()
+    /// Makes a frozen state the snapshot that replication sends.
+    async fn adopt(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
+        self.write_slot(Slot::Snapshot, snapshot.meta.encode()).await?;
+        lock(&self.snapshots).current = Some(snapshot);
+        self.delete_unused_states()
     }
 
-    fn forget_others(&self) -> Result<(), StoreFault> {
+    fn delete_unused_states(&self) -> Result<(), StoreFault> {
         let snapshots = lock(&self.snapshots);
         let both = [&snapshots.current, &snapshots.marked];
-        let keep: Vec<u64> = both.into_iter().flatten().map(|kept| kept.meta.index).collect();
+        let keep: Vec<u64> = both.into_iter().flatten().map(|snapshot| snapshot.meta.index).collect();
         drop(snapshots);
         // States newer than both stay: one may be a mark that is still being described, or a snapshot just installed.
         let newest = keep.iter().copied().max().unwrap_or(0);
         self.store.forget_frozen(newest, &keep)
     }
 
-    async fn set(&self, slot: Slot, bytes: Bytes) -> Result<(), StoreFault> {
+    async fn write_slot(&self, slot: Slot, bytes: Bytes) -> Result<(), StoreFault> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
             // The waiting task may have been aborted with its node.
@@ -416,10 +419,11 @@ pub(crate) struct Builder {
     from: Result<BuildFrom, StoreFault>,
 }
 
+/// The state from which a snapshot is built.
 enum BuildFrom {
     Mark(RetainedSnapshot),
     Frozen(Arc<dyn Frozen>),
-    /// Nothing has been applied: the snapshot is empty, useful to nobody, and not kept.
+    /// Nothing has been applied, so the snapshot is empty and is not kept.
     Nothing(Arc<dyn Frozen>),
 }
 
@@ -448,8 +452,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let build = async {
-            let kept = match self.from.as_ref().map_err(Clone::clone)? {
-                BuildFrom::Mark(kept) => kept.clone(),
+            let snapshot = match self.from.as_ref().map_err(Clone::clone)? {
+                BuildFrom::Mark(snapshot) => snapshot.clone(),
                 BuildFrom::Frozen(frozen) => {
                     let meta = describe(&**frozen, self.shared.incarnation).await?;
                     RetainedSnapshot {
@@ -459,14 +463,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 }
                 BuildFrom::Nothing(frozen) => return Ok(empty_snapshot(Arc::clone(frozen), self.shared.incarnation)),
             };
-            self.shared.adopt(kept.clone()).await?;
-            Ok(kept.hand_out())
+            self.shared.adopt(snapshot.clone()).await?;
+            Ok(snapshot.to_raft_snapshot())
         };
         build.await.map_err(|fault| self.shared.fault.note(fault))
     }
 }
 
-/// Bytes of an entry's payload.
+/// Returns the size of an entry's payload in bytes.
 fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(payload) => payload.bytes.len(),
@@ -507,7 +511,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
             let mut rest = batch.as_slice();
             let mut responders = responders.into_iter();
             while !rest.is_empty() {
-                let replies = self.apply_batch(rest).map_err(|fatal| self.fatal(fatal))?;
+                let replies = self.apply_batch(rest).map_err(|fatal| self.to_io_error(fatal))?;
                 rest = rest.get(replies.len()..).unwrap_or_default();
                 for (reply, responder) in replies.into_iter().zip(responders.by_ref()) {
                     if let Some(responder) = responder {
@@ -553,7 +557,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
     async fn install_snapshot(&mut self, _meta: &RaftSnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         let index = snapshot.meta.index;
         self.shared.progress.begin_install(index);
-        self.install(snapshot).await.map_err(|fatal| self.fatal(fatal))?;
+        self.install(snapshot).await.map_err(|fatal| self.to_io_error(fatal))?;
         // If the install fails, the node answers nothing more, because `progress` still reports an install.
         let machine = self
             .machine
@@ -568,6 +572,6 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         Ok(lock(&self.shared.snapshots)
             .current
             .as_ref()
-            .map(RetainedSnapshot::hand_out))
+            .map(RetainedSnapshot::to_raft_snapshot))
     }
 }

@@ -1,4 +1,4 @@
-//! The chain over all applied entries (docs/contributing/design/divergence.md).
+//! The hash chain over all applied entries (docs/contributing/design/divergence.md).
 //!
 //! ```text
 //! chain_0 = SHA-256(enc("symbolon/v1/chain/start", cluster[16], genesis hash[32]))
@@ -25,13 +25,13 @@ const LABEL_START: &[u8] = b"symbolon/v1/chain/start";
 /// A value of the chain.
 pub type ChainValue = [u8; 32];
 
-/// The chain value before the first entry.
+/// Returns the chain value before the first entry.
 #[must_use]
 pub fn start(cluster: &[u8; 16], genesis_hash: &[u8; 32]) -> ChainValue {
     hash_enc(&[LABEL_START, cluster, genesis_hash])
 }
 
-/// The chain value after one more entry.
+/// Returns the chain value after one more entry.
 #[must_use]
 pub fn step(before: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8]) -> ChainValue {
     #[cfg(feature = "sabotage")]
@@ -51,7 +51,7 @@ pub(crate) fn absorb(hash: &mut Sha256, field: &[u8]) {
     hash.update(field);
 }
 
-/// The payload of a membership entry, in the chain, in the log and on the wire.
+/// Encodes a membership as the payload of a membership entry, as used in the chain, in the log and on the wire.
 ///
 /// `enc(voters of configuration 1, …, voters of configuration k, learners)`: each field holds node indices in ascending
 /// order, each as u64 big-endian. k is 1, or 2 while the configuration is joint, or 0 before the first.
@@ -72,7 +72,7 @@ pub(crate) fn membership_bytes(membership: &Membership) -> Vec<u8> {
     out
 }
 
-/// Why bytes are not a membership.
+/// The reason why bytes do not decode as a membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipMalformed {
     /// A field ends before its length, or its length is no multiple of 8.
@@ -89,7 +89,7 @@ pub enum MembershipMalformed {
     Inconsistent,
 }
 
-/// Reads [`membership_bytes`] back, refusing every other encoding.
+/// Decodes the output of [`membership_bytes`], and rejects every other encoding.
 pub(crate) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership, MembershipMalformed> {
     let mut fields = Vec::new();
     let mut rest = bytes;
@@ -100,7 +100,7 @@ pub(crate) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership, Membersh
             return Err(MembershipMalformed::TooLarge);
         }
         let (field, after) = after.split_at_checked(length).ok_or(MembershipMalformed::Truncated)?;
-        fields.push(ascending(field)?);
+        fields.push(decode_ascending_ids(field)?);
         rest = after;
     }
     let learners = fields.pop().ok_or(MembershipMalformed::Truncated)?;
@@ -112,7 +112,7 @@ pub(crate) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership, Membersh
     Ok(Membership::new_with_defaults(fields, nodes.into_keys()))
 }
 
-fn ascending(field: &[u8]) -> Result<BTreeSet<u64>, MembershipMalformed> {
+fn decode_ascending_ids(field: &[u8]) -> Result<BTreeSet<u64>, MembershipMalformed> {
     let (ids, rest) = field.as_chunks::<8>();
     if !rest.is_empty() {
         return Err(MembershipMalformed::Truncated);

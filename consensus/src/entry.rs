@@ -19,7 +19,7 @@ use crate::types::{
 /// Version of the stored forms.
 const VERSION: u8 = 1;
 
-/// Kind and payload bytes of an entry, as chained, stored and sent.
+/// Returns the kind and the payload bytes of an entry, in the form that is hashed, stored and sent.
 pub(crate) fn kind_and_bytes(payload: &EntryPayload) -> (u16, Bytes) {
     match payload {
         EntryPayload::Blank => (KIND_BLANK, Bytes::new()),
@@ -28,21 +28,21 @@ pub(crate) fn kind_and_bytes(payload: &EntryPayload) -> (u16, Bytes) {
     }
 }
 
-/// Why a kind and bytes are not a valid entry.
+/// The reason why a kind and its bytes are not a valid entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EntryMalformed {
-    /// A blank entry has no payload.
+    /// A blank entry has a payload, although it must have none.
     #[error("a blank entry carries a payload")]
     BlankWithPayload,
     /// The payload of a membership entry is invalid.
     #[error(transparent)]
     Membership(#[from] crate::chain::MembershipMalformed),
-    /// Kinds 2 to 15 do not exist.
+    /// The kind is in the reserved range from 2 to 15.
     #[error("entry kind {0} is reserved")]
     ReservedKind(u16),
 }
 
-/// The reverse of [`kind_and_bytes`].
+/// Decodes a payload from its kind and bytes. This is the inverse of [`kind_and_bytes`].
 pub(crate) fn payload_from(kind: u16, bytes: Bytes) -> Result<EntryPayload, EntryMalformed> {
     match kind {
         KIND_BLANK if bytes.is_empty() => Ok(EntryPayload::Blank),
@@ -121,27 +121,28 @@ pub(crate) fn decode_vote(mut bytes: &[u8]) -> Result<Vote, StoreFault> {
     }
 }
 
-fn last(bytes: &mut &[u8]) -> Option<LogId> {
+fn read_last_applied(bytes: &mut &[u8]) -> Option<LogId> {
     if bytes.try_get_u8().ok()? != VERSION {
         return None;
     }
     Some(log_id(bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?))
 }
 
-/// The index of the last applied entry, from the `applied` bytes given to [`Storage::commit`](crate::Storage::commit).
+/// Returns the index of the last applied entry, from the `applied` bytes given to
+/// [`Storage::commit`](crate::Storage::commit).
 ///
 /// # Errors
 /// [`StoreFault::Corrupt`].
 pub fn applied_index(mut applied: &[u8]) -> Result<u64, StoreFault> {
-    Ok(last(&mut applied).ok_or(CORRUPT)?.index)
+    Ok(read_last_applied(&mut applied).ok_or(CORRUPT_APPLIED_STATE)?.index)
 }
 
-const CORRUPT: StoreFault = StoreFault::Corrupt {
+const CORRUPT_APPLIED_STATE: StoreFault = StoreFault::Corrupt {
     what: "applied state",
     kind: 0,
 };
 
-/// How far the state has been applied. Written atomically with the state.
+/// The position up to which the log has been applied. It is written atomically with the state.
 #[derive(Debug, Clone)]
 pub(crate) struct AppliedState {
     pub(crate) last: LogId,
@@ -168,11 +169,11 @@ impl AppliedState {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StoreFault> {
-        Self::parse(bytes).ok_or(CORRUPT)
+        Self::parse(bytes).ok_or(CORRUPT_APPLIED_STATE)
     }
 
     fn parse(mut bytes: &[u8]) -> Option<Self> {
-        let last = last(&mut bytes)?;
+        let last = read_last_applied(&mut bytes)?;
         let mut chain = [0; 32];
         bytes.try_copy_to_slice(&mut chain).ok()?;
         let membership_id = match bytes.try_get_u8().ok()? {
@@ -210,9 +211,9 @@ mod tests {
                 log_id: log_id(3, 9),
                 payload,
             };
-            let read = decode_entry(9, encode_entry(&entry)).unwrap();
-            assert_eq!(read.log_id, entry.log_id);
-            assert_eq!(read.payload, entry.payload);
+            let decoded = decode_entry(9, encode_entry(&entry)).unwrap();
+            assert_eq!(decoded.log_id, entry.log_id);
+            assert_eq!(decoded.payload, entry.payload);
         }
     }
 
@@ -234,9 +235,9 @@ mod tests {
                 chain: [7; 32],
                 membership: StoredMembership::new(id, Default::default()),
             };
-            let read = AppliedState::decode(&state.encode()).unwrap();
+            let decoded = AppliedState::decode(&state.encode()).unwrap();
             assert_eq!(
-                (read.last, read.chain, read.membership),
+                (decoded.last, decoded.chain, decoded.membership),
                 (state.last, state.chain, state.membership)
             );
         }

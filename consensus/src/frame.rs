@@ -36,22 +36,22 @@ use crate::types::{Entry, LogId, Vote, log_id, term_of};
 /// Version of all frames.
 pub const VERSION: u8 = 1;
 
-/// Largest stored form of a snapshot's meta: fixed fields and a membership.
+/// Maximum size of an encoded [`SnapshotMeta`], which consists of fixed fields and a membership.
 const META_BYTES_MAX: usize = 4096;
 
-/// Why bytes are not a valid frame.
+/// The reason why bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// More than [`FRAME_BYTES_MAX`] bytes.
+    /// The frame has more than [`FRAME_BYTES_MAX`] bytes.
     #[error("the frame is too large")]
     TooLarge,
     /// The frame ends early.
     #[error("the frame is cut short")]
     Truncated,
-    /// Bytes after the end.
+    /// There are bytes after the end of the frame.
     #[error("the frame has trailing bytes")]
     Trailing,
-    /// Not [`VERSION`].
+    /// The frame's version is not [`VERSION`].
     #[error("frame version {0} is not supported")]
     Version(u8),
     /// An unknown type, or a reply in place of a request, or the reverse.
@@ -71,6 +71,7 @@ pub enum Malformed {
     SnapshotMeta,
 }
 
+/// A request frame from one member to another.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Request {
     Append {
@@ -95,12 +96,14 @@ pub(crate) enum Request {
     },
 }
 
+/// A candidate's request for a vote or pre-vote, with the id of its last log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Ballot {
     pub(crate) vote: Vote,
     pub(crate) last: Option<LogId>,
 }
 
+/// A reply frame.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Reply {
     Append(AppendReply),
@@ -109,6 +112,7 @@ pub(crate) enum Reply {
         granted: bool,
         last: Option<LogId>,
     },
+    /// A snapshot offer or chunk was accepted.
     Taken,
     Installed {
         vote: Vote,
@@ -116,6 +120,7 @@ pub(crate) enum Reply {
     Refused(Refusal),
 }
 
+/// A follower's reply to an append request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AppendReply {
     Done,
@@ -123,7 +128,7 @@ pub(crate) enum AppendReply {
     HigherVote(Vote),
 }
 
-/// Why a member did not do what a frame asked.
+/// The reason why a member rejected a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
 pub enum Refusal {
@@ -133,13 +138,13 @@ pub enum Refusal {
     /// The sender claims what it cannot claim: another member's vote, or entries that do not follow each other.
     #[error("the frame contradicts itself or its sender")]
     Inconsistent = 2,
-    /// This member's disk has no room.
+    /// This member's disk is full.
     #[error("the member has no room to write")]
     NoRoom = 3,
     /// This member refused the offered snapshot.
     #[error("the snapshot was refused")]
     Snapshot = 4,
-    /// No such snapshot transfer, or a chunk out of order.
+    /// The snapshot transfer is unknown, or a chunk is out of order.
     #[error("the snapshot transfer is not under way")]
     NoTransfer = 5,
     /// This member has stopped.
@@ -148,7 +153,7 @@ pub enum Refusal {
     /// This member has booted and does not take part yet.
     #[error("the member does not take part yet: it has booted and waits to be admitted")]
     NotAdmitted = 7,
-    /// The leader's entries differ from those that are committed here.
+    /// The leader's entries differ from the entries that are committed here.
     #[error("the leader contradicts entries that are committed on the member")]
     Contradicts = 8,
     /// The sender has raised this member's term too often recently.
@@ -176,7 +181,7 @@ impl Refusal {
 }
 
 impl Request {
-    /// The vote under which the request is sent.
+    /// Returns the vote under which the request is sent.
     pub(crate) fn vote(&self) -> Option<&Vote> {
         match self {
             Self::Append { vote, .. } | Self::Offer { vote, .. } => Some(vote),
@@ -185,17 +190,17 @@ impl Request {
         }
     }
 
-    /// The request's vote, if it replaces a member's vote `own`: because its term is later, or because it is an elected
-    /// leader's vote in a term in which the member has voted for another candidate or for itself. Pre-votes and
-    /// snapshots replace nothing.
-    pub(crate) fn supplants(&self, own: &Vote) -> Option<&Vote> {
+    /// Returns the request's vote if it replaces a member's vote `own`. That is the case if its term is later, or if it
+    /// is an elected leader's vote in a term in which the member has voted for another candidate or for itself.
+    /// Pre-votes and snapshots replace nothing.
+    pub(crate) fn superseding_vote(&self, own: &Vote) -> Option<&Vote> {
         let (Self::Append { vote, .. } | Self::Vote(Ballot { vote, .. })) = self else {
             return None;
         };
         let (theirs, ours) = (&vote.leader_id, &own.leader_id);
         let elected = vote.is_committed() && !own.is_committed();
-        let beside = theirs.term == ours.term && theirs.voted_for != ours.voted_for && elected;
-        Some(vote).filter(|_| theirs.term > ours.term || beside)
+        let other_won_same_term = theirs.term == ours.term && theirs.voted_for != ours.voted_for && elected;
+        Some(vote).filter(|_| theirs.term > ours.term || other_won_same_term)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -210,8 +215,8 @@ impl Request {
             } => {
                 out.put_u8(1);
                 put_vote(&mut out, vote);
-                put_optional(&mut out, previous.as_ref());
-                put_optional(&mut out, commit.as_ref());
+                put_optional_log_id(&mut out, previous.as_ref());
+                put_optional_log_id(&mut out, commit.as_ref());
                 put_count(&mut out, entries.len());
                 for entry in entries {
                     let (kind, payload) = kind_and_bytes(&entry.payload);
@@ -264,7 +269,7 @@ impl Request {
         let mut reader = Reader::open(frame)?;
         let request = match reader.u8()? {
             1 => {
-                let (vote, previous, commit) = (reader.vote()?, reader.optional()?, reader.optional()?);
+                let (vote, previous, commit) = (reader.vote()?, reader.optional_log_id()?, reader.optional_log_id()?);
                 let count = reader.count(APPEND_ENTRIES_MAX)?;
                 let mut entries = Vec::with_capacity(count);
                 for _ in 0..count {
@@ -338,7 +343,7 @@ impl Reply {
                 out.put_u8(130);
                 put_vote(&mut out, vote);
                 out.put_u8(u8::from(*granted));
-                put_optional(&mut out, last.as_ref());
+                put_optional_log_id(&mut out, last.as_ref());
             }
             Self::Taken => out.put_u8(132),
             Self::Installed { vote } => {
@@ -365,7 +370,7 @@ impl Reply {
             130 => Self::Vote {
                 vote: reader.vote()?,
                 granted: reader.flag()?,
-                last: reader.optional()?,
+                last: reader.optional_log_id()?,
             },
             132 => Self::Taken,
             133 => Self::Installed { vote: reader.vote()? },
@@ -380,7 +385,7 @@ impl Reply {
 impl Ballot {
     fn put(&self, out: &mut BytesMut) {
         put_vote(out, &self.vote);
-        put_optional(out, self.last.as_ref());
+        put_optional_log_id(out, self.last.as_ref());
     }
 }
 
@@ -390,7 +395,7 @@ fn put_vote(out: &mut BytesMut, vote: &Vote) {
     out.put_u8(u8::from(vote.is_committed()));
 }
 
-fn put_optional(out: &mut BytesMut, id: Option<&LogId>) {
+fn put_optional_log_id(out: &mut BytesMut, id: Option<&LogId>) {
     match id {
         Some(id) => {
             out.put_u8(1);
@@ -476,7 +481,7 @@ impl Reader {
         Ok(log_id(self.u64()?, self.u64()?))
     }
 
-    fn optional(&mut self) -> Result<Option<LogId>, Malformed> {
+    fn optional_log_id(&mut self) -> Result<Option<LogId>, Malformed> {
         if self.flag()? {
             self.log_id().map(Some)
         } else {
@@ -496,7 +501,7 @@ impl Reader {
     fn ballot(&mut self) -> Result<Ballot, Malformed> {
         Ok(Ballot {
             vote: self.vote()?,
-            last: self.optional()?,
+            last: self.optional_log_id()?,
         })
     }
 }
@@ -680,15 +685,15 @@ mod tests {
             vote: Vote::new(term, 2),
             last: None,
         };
-        let ends = |request: Request, own: &Vote| request.supplants(own).is_some();
-        let (stands, voted) = (Vote::new(3, 1), Vote::new(3, 2));
-        assert!(ends(append(Vote::new_committed(3, 2)), &stands));
-        assert!(!ends(append(Vote::new_committed(3, 2)), &voted), "it was elected");
-        assert!(!ends(append(Vote::new_committed(3, 2)), &Vote::new_committed(3, 2)));
-        assert!(!ends(append(Vote::new_committed(2, 2)), &stands));
-        assert!(ends(append(Vote::new_committed(4, 2)), &voted));
-        assert!(ends(Request::Vote(ballot(4)), &voted));
-        assert!(!ends(Request::Vote(ballot(3)), &stands));
-        assert!(!ends(Request::PreVote(ballot(4)), &stands));
+        let supersedes = |request: Request, own: &Vote| request.superseding_vote(own).is_some();
+        let (candidate, voted) = (Vote::new(3, 1), Vote::new(3, 2));
+        assert!(supersedes(append(Vote::new_committed(3, 2)), &candidate));
+        assert!(!supersedes(append(Vote::new_committed(3, 2)), &voted), "it was elected");
+        assert!(!supersedes(append(Vote::new_committed(3, 2)), &Vote::new_committed(3, 2)));
+        assert!(!supersedes(append(Vote::new_committed(2, 2)), &candidate));
+        assert!(supersedes(append(Vote::new_committed(4, 2)), &voted));
+        assert!(supersedes(Request::Vote(ballot(4)), &voted));
+        assert!(!supersedes(Request::Vote(ballot(3)), &candidate));
+        assert!(!supersedes(Request::PreVote(ballot(4)), &candidate));
     }
 }

@@ -1,15 +1,16 @@
 //! Decides whether a booted member takes part yet, and which votes it must deny (`docs/contributing/design/boot-and-restore.md`).
 //!
 //! A booted member cannot know whether its disk holds the latest state that it ever had. Until other members have
-//! reported where they stand, no frame reaches openraft or leaves it. After that, the member grants no vote in terms up
-//! to the highest reported one, and none to a candidate, itself included, whose log is behind the furthest reported.
+//! reported their terms and log positions, no frame reaches openraft or leaves it. After that, the member grants no
+//! vote in terms up to the highest reported one, and none to a candidate, itself included, whose log is behind the
+//! furthest reported log.
 
 use std::sync::Mutex;
 
 use crate::sync::lock;
 use crate::types::{LogId, log_id, term_of};
 
-/// A member's term and the end of its log. Members report it to a booted one, which keeps the maximum of all reports.
+/// A member's term and last log position. Members report it to a booted member, which keeps the maximum of all reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Standpoint {
     /// The highest term.
@@ -19,7 +20,7 @@ pub struct Standpoint {
 }
 
 impl Standpoint {
-    /// The maximum of both, field by field.
+    /// Returns the maximum of both, field by field.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self {
@@ -38,27 +39,28 @@ impl Standpoint {
     }
 }
 
-/// Closed until the member is admitted. Then it holds the bars: the term and the log position that limit its votes.
+/// The admission gate, which is closed until the member is admitted. Then it holds the vote floor: the term and the log
+/// position that limit the member's votes.
 #[derive(Debug, Default)]
 pub(crate) struct Gate(Mutex<Option<Standpoint>>);
 
 impl Gate {
-    /// For a member that need not wait for admission and knows of no log but its own.
+    /// Creates an open gate, for a member that need not wait for admission and knows of no log but its own.
     pub(crate) fn open_from_the_start() -> Self {
         Self(Mutex::new(Some(Standpoint::default())))
     }
 
-    pub(crate) fn open(&self, bars: Standpoint) {
+    pub(crate) fn open(&self, floor: Standpoint) {
         let mut state = lock(&self.0);
-        *state = Some(state.unwrap_or_default().max(bars));
+        *state = Some(state.unwrap_or_default().max(floor));
     }
 
-    /// Closes the gate for good: the member never takes part again.
+    /// Closes the gate permanently: the member never takes part again.
     pub(crate) fn close(&self) {
         *lock(&self.0) = None;
     }
 
-    /// `None` while the gate is closed.
+    /// Returns the term and the log position that limit the member's votes, or `None` while the gate is closed.
     pub(crate) fn bars(&self) -> Option<Standpoint> {
         *lock(&self.0)
     }

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::apply::{Opening, StateAdapter};
+use crate::apply::{OpenArgs, StateAdapter};
 use crate::chain::{self, ChainValue};
 use crate::gate::{Gate, Standpoint};
 use crate::limits::{PAYLOAD_BYTES_MAX, TERMS_AHEAD_MAX};
@@ -29,18 +29,20 @@ use crate::{Fatal, Settings, StateMachine};
 /// How often a stopping member checks whether its tasks have ended.
 const IDLE_POLL: Duration = Duration::from_millis(1);
 
-/// How long it waits for these tasks. They end within one exchange with a peer.
+/// How long a stopping member waits for its tasks. They finish within one exchange with a peer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A running member. Cheap to clone; [`Consensus::shutdown`] ends it.
+/// A running member. It is cheap to clone, and [`Consensus::shutdown`] stops it.
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
 }
 
+/// The state that all clones of a [`Consensus`] share.
 struct Inner {
     raft: Raft,
     log: LogAdapter,
+    /// A weak reference to the state machine's shared state, to detect when openraft has released it.
     state: Weak<dyn Send + Sync>,
     store: Arc<dyn Storage>,
     progress: Arc<Progress>,
@@ -48,10 +50,12 @@ struct Inner {
     fault: Arc<FaultCell>,
     receiver: Receiver,
     marks: watch::Receiver<Option<SnapshotMeta>>,
-    /// Signals that another member may lead, to all who wait, in the order in which they began.
-    elected: Arc<Notify>,
+    /// Signals that the leader may have changed. Waiters are woken in the order in which they began to wait.
+    leader_changed: Arc<Notify>,
     settings: Settings,
+    /// The permits for proposals in flight, one per proposal.
     proposals: Semaphore,
+    /// The permits for proposals in flight, one per KiB of payload.
     proposal_kib: Semaphore,
 }
 
@@ -63,7 +67,7 @@ impl fmt::Debug for Consensus {
     }
 }
 
-/// Why a member does not start.
+/// The reason why a member failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The store failed, or the application on top of it.
@@ -88,10 +92,10 @@ impl From<StoreFault> for StartError {
     }
 }
 
-/// Why a cluster was not initialized.
+/// The reason why a cluster was not initialized.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InitializeError {
-    /// It already is. Harmless if every node tries to initialize it.
+    /// The cluster is already initialized. This is harmless if every node tries to initialize it.
     #[error("the cluster is already initialized")]
     Already,
     /// This node is not among the members.
@@ -102,7 +106,7 @@ pub enum InitializeError {
     Stopped,
 }
 
-/// Why a booted member was not admitted.
+/// The reason why a booted member was not admitted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdmitError {
     /// The member has stopped.
@@ -119,9 +123,9 @@ pub enum AdmitError {
 /// A committed and applied proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: u64,
-    /// Its term.
+    /// The entry's term.
     pub term: u64,
     /// The chain value after this entry.
     pub chain: ChainValue,
@@ -129,27 +133,27 @@ pub struct Proposed {
     pub reply: Bytes,
 }
 
-/// Why a proposal has no result.
+/// The reason why a proposal has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not proposed: another node leads.
+    /// Not proposed: another node is the leader.
     #[error("this node does not lead")]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,
     },
-    /// Not proposed: too many proposals are under way. Try again after a pause.
+    /// Not proposed: too many proposals are in flight. Try again after a pause.
     #[error("too many proposals are under way")]
     Overloaded,
     /// Not proposed: the payload exceeds its limit, or its kind is not the application's.
     #[error("a payload of kind {kind} with {bytes} bytes cannot be proposed")]
     Unacceptable {
-        /// Its kind.
+        /// The payload's kind.
         kind: u16,
-        /// Its size.
+        /// The payload's size in bytes.
         bytes: usize,
     },
-    /// Not proposed: the store has no room.
+    /// Not proposed: the store is full.
     #[error(transparent)]
     NoRoom(StoreFault),
     /// Proposed, but it is unknown whether the entry will be committed. Only an idempotent retry is safe.
@@ -163,26 +167,26 @@ pub enum ProposeError {
     },
 }
 
-/// What a member knows about itself and its cluster.
+/// A member's view of itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Its term.
+    /// The member's current term.
     pub term: u64,
     /// The leader, if known.
     pub leader: Option<u64>,
-    /// Last index in its log.
+    /// The last index in the member's log.
     pub last: u64,
     /// Last index applied.
     pub applied: u64,
-    /// Last index in its snapshot.
+    /// The last index in the member's snapshot.
     pub snapshot: Option<u64>,
-    /// Last index purged from its log.
+    /// The last index that was purged from the member's log.
     pub purged: Option<u64>,
     /// Current voters.
     pub voters: BTreeSet<u64>,
     /// Current learners.
     pub learners: BTreeSet<u64>,
-    /// On a leader: how far each member's log is known to reach.
+    /// On a leader: the last log index that each member is known to have.
     pub replicated: Vec<(u64, Option<u64>)>,
     /// Whether the member runs. A stopped member answers no requests.
     pub running: bool,
@@ -203,7 +207,7 @@ impl Consensus {
         let progress = Arc::new(Progress::default());
         let fault = Arc::new(FaultCell::default());
         let log = LogAdapter::open(Arc::clone(&store), Arc::clone(&progress), Arc::clone(&fault))?;
-        let (state, marks) = StateAdapter::open(Opening {
+        let (state, marks) = StateAdapter::open(OpenArgs {
             store: Arc::clone(&store),
             machine,
             progress: Arc::clone(&progress),
@@ -224,7 +228,7 @@ impl Consensus {
             guard: Arc::clone(&guard),
             gate: Arc::clone(&gate),
             call_timeout: settings.call_timeout,
-            believed: crate::network::believed(),
+            leader_claim_limit: crate::network::leader_claim_limit(),
         };
         let config = Arc::new(settings.raft()?);
         let started = Raft::new(settings.node, config, network, log.clone(), state).await;
@@ -245,15 +249,15 @@ impl Consensus {
             voters: settings.voters.clone(),
             vital: settings.vital,
             incoming: tokio::sync::Mutex::new(None),
-            heard: tokio::sync::Mutex::default(),
+            leader_progress: tokio::sync::Mutex::default(),
             last_refusal: std::sync::Mutex::new(None),
-            terms: crate::receive::terms(),
-            reserve: crate::receive::reserve(),
-            paid: std::sync::Mutex::default(),
+            term_raise_limit: crate::receive::term_raise_limit(),
+            reserve_limit: crate::receive::reserve_limit(),
+            counted_votes: std::sync::Mutex::default(),
         };
-        let (elected, mut metrics) = (Arc::new(Notify::new()), raft.server_metrics());
-        let signal = Arc::clone(&elected);
-        // Ends with openraft.
+        let (leader_changed, mut metrics) = (Arc::new(Notify::new()), raft.server_metrics());
+        let signal = Arc::clone(&leader_changed);
+        // The task exits when openraft stops.
         tokio::spawn(async move {
             // These metrics change only with the leader and the term, not with each entry.
             while metrics.changed().await.is_ok() {
@@ -272,7 +276,7 @@ impl Consensus {
             fault,
             receiver,
             marks,
-            elected,
+            leader_changed,
             settings,
             proposals,
             proposal_kib,
@@ -294,8 +298,9 @@ impl Consensus {
         }
     }
 
-    /// This member's term and the end of its own log, to report to a booted member. Standpoints that others reported to
-    /// this member are left out: a log position that no member has would bar one member after another.
+    /// Returns this member's term and the end of its own log, to report to a booted member. Standpoints that others
+    /// reported to this member are left out, because a log position that no member has would block one member after
+    /// another.
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
@@ -305,7 +310,7 @@ impl Consensus {
         Ok(Standpoint::of(term, self.inner.log.last()))
     }
 
-    /// The highest term that this member believes another one to have reached.
+    /// Returns the highest term that this member accepts as plausible for another member.
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
@@ -314,42 +319,44 @@ impl Consensus {
         Ok(own.saturating_add(TERMS_AHEAD_MAX))
     }
 
-    /// Lets a booted member take part, after others have reported where they stand; `heard` is the maximum of their
-    /// reports. From now on the member grants no vote in terms up to that of `heard`, even after a restart. Until it
-    /// boots again, it also grants none to a candidate whose log is behind.
+    /// Lets a booted member take part, after others have reported their terms and log positions; `reported` is the
+    /// maximum of their reports. From now on the member grants no vote in terms up to that of `reported`, even after a
+    /// restart. Until it boots again, it also grants none to a candidate whose log is behind.
     ///
     /// # Errors
     /// [`AdmitError`].
-    pub async fn admit(&self, heard: Standpoint) -> Result<(), AdmitError> {
+    pub async fn admit(&self, reported: Standpoint) -> Result<(), AdmitError> {
         let inner = &self.inner;
-        if self.standpoint().await?.term < heard.term {
-            let entered = enter_term(&inner.raft, heard.term).await;
+        if self.standpoint().await?.term < reported.term {
+            let entered = enter_term(&inner.raft, reported.term).await;
             entered.map_err(|_| AdmitError::Stopped)?;
         }
         let own = self.standpoint().await?;
-        if own.term < heard.term {
-            return Err(AdmitError::Term { term: heard.term });
+        if own.term < reported.term {
+            return Err(AdmitError::Term { term: reported.term });
         }
-        inner.gate.open(heard.max(own));
+        inner.gate.open(reported.max(own));
         inner.raft.runtime_config().elect(true);
         Ok(())
     }
 
-    /// What others had reported when this member was admitted; `None` before.
+    /// Returns the term and the log position that limit this member's votes, as others reported them when it was
+    /// admitted. Returns `None` before admission.
     #[must_use]
     pub fn bars(&self) -> Option<Standpoint> {
         self.inner.gate.bars()
     }
 
-    /// Whether this member takes part.
+    /// Returns whether this member has been admitted and takes part.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
         self.inner.gate.bars().is_some()
     }
 
-    /// Whether this member's word counts for a booted one whose own log ends at `last`: it takes part, and one of the two logs
-    /// has reached the furthest that others reported when this member booted. Otherwise both may lack an entry that was
-    /// committed with their help before their disks were restored.
+    /// Returns whether this member's report counts for a booted member whose own log ends at `last`. It counts if this
+    /// member takes part, and one of the two logs has reached the furthest position that others reported when this
+    /// member booted. Otherwise both may lack an entry that was committed with their help before their disks were
+    /// restored.
     #[must_use]
     pub fn vouches(&self, last: Option<(u64, u64)>) -> bool {
         let own = Standpoint::of(0, self.inner.log.last()).last;
@@ -361,7 +368,7 @@ impl Consensus {
         bars.is_some_and(|bars| own.max(last) >= bars.last)
     }
 
-    /// Takes no further part in this process, because a newer boot of this member does.
+    /// Stops this process from taking part in the cluster, because a newer boot of this member does.
     pub fn retire(&self) {
         self.inner.gate.close();
         self.inner.raft.runtime_config().elect(false);
@@ -378,23 +385,23 @@ impl Consensus {
             return Err(ProposeError::Unacceptable { kind, bytes });
         }
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
-        let _one = inner.proposals.try_acquire().map_err(|_| ProposeError::Overloaded)?;
-        let _size = inner
+        let _count_permit = inner.proposals.try_acquire().map_err(|_| ProposeError::Overloaded)?;
+        let _size_permit = inner
             .proposal_kib
             .try_acquire_many(kib)
             .map_err(|_| ProposeError::Overloaded)?;
         if !is_vital(inner.settings.vital, &payload) {
-            let room = inner.store.writable(Taking::New);
-            room.map_err(|fault| match inner.fault.get() {
+            let writable = inner.store.writable(Taking::New);
+            writable.map_err(|fault| match inner.fault.get() {
                 Some(stopped) => ProposeError::Fatal { fault: Some(stopped) },
                 None => ProposeError::NoRoom(fault),
             })?;
         }
         let write = inner.raft.client_write(payload);
-        let Ok(written) = tokio::time::timeout(inner.settings.propose_timeout, write).await else {
+        let Ok(result) = tokio::time::timeout(inner.settings.propose_timeout, write).await else {
             return Err(ProposeError::Unknown);
         };
-        match written {
+        match result {
             Ok(response) => Ok(Proposed {
                 index: response.log_id.index,
                 term: crate::types::term_of(&response.log_id),
@@ -418,39 +425,40 @@ impl Consensus {
         self.inner.receiver.receive(from, frame, own).await
     }
 
-    /// This member's index.
+    /// Returns this member's index.
     #[must_use]
     pub fn node(&self) -> u64 {
         self.inner.receiver.node()
     }
 
-    /// The leader, as far as this member knows.
+    /// Returns the leader, as far as this member knows.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.inner.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Whether a quorum confirms now that this member leads, and the member has applied all that was committed before.
+    /// Returns whether a quorum confirms now that this member is the leader, and the member has applied all that was
+    /// committed before.
     pub async fn leads(&self) -> bool {
-        let asked = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        let told = tokio::time::timeout(self.inner.settings.call_timeout, asked).await;
-        matches!(told, Ok(Ok(_)))
+        let confirmation = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let result = tokio::time::timeout(self.inner.settings.call_timeout, confirmation).await;
+        matches!(result, Ok(Ok(_)))
     }
 
-    /// Waits until this member no longer follows `leader`. Callers also wait for something else: if the member stops, this
-    /// need not return.
+    /// Waits until this member no longer follows `leader`. This may never return if the member stops, so callers must
+    /// also wait for something else.
     pub async fn leader_left(&self, leader: u64) {
         loop {
-            // Made before the look, so that no election is missed.
-            let elected = self.inner.elected.notified();
+            // Subscribe before checking, so that no election is missed.
+            let leader_changed = self.inner.leader_changed.notified();
             if self.inner.raft.server_metrics().borrow_watched().current_leader != Some(leader) {
                 return;
             }
-            elected.await;
+            leader_changed.await;
         }
     }
 
-    /// This member's status.
+    /// Returns this member's status.
     #[must_use]
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics();
@@ -473,7 +481,7 @@ impl Consensus {
         }
     }
 
-    /// Waits until [`Consensus::status`] may have changed. `false` once the member has stopped.
+    /// Waits until [`Consensus::status`] may have changed. Returns `false` once the member has stopped.
     pub async fn status_changed(&self, watch: &mut StatusWatch) -> bool {
         watch.0.changed().await.is_ok()
     }
@@ -490,20 +498,20 @@ impl Consensus {
         while self.status_changed(&mut watch).await {}
     }
 
-    /// How far this member has accepted and applied the log.
+    /// Returns the tracker of how far this member has accepted and applied the log.
     #[must_use]
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.inner.progress)
     }
 
-    /// Whether `check` holds for every entry of `sample` that is not applied yet, so that waiting for them may be
-    /// skipped (docs/specs/release.md). `false` as well if one of them is no longer in memory or a snapshot
-    /// is being installed.
+    /// Returns whether `check` holds for every entry of `sample` that is not applied yet, so that waiting for them may
+    /// be skipped (docs/specs/release.md). Also returns `false` if one of them is no longer in memory or a snapshot is
+    /// being installed.
     pub fn all_unapplied(&self, sample: Sample, check: impl FnMut(&Unapplied) -> bool) -> bool {
         !self.inner.progress.installing() && self.inner.log.all_unapplied(sample, check)
     }
 
-    /// The chain value at `index`, if this member has applied it and still keeps it.
+    /// Returns the chain value at `index`, if this member has applied that entry and still keeps the value.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -511,7 +519,8 @@ impl Consensus {
         self.inner.store.chain_at(index)
     }
 
-    /// The chain value at index 0, where every log has the first members. So a member that joined later knows it too.
+    /// Returns the chain value at index 0. Every log has the initial membership there, so a member that joined later
+    /// knows this value too.
     #[must_use]
     pub fn first_chain(&self) -> ChainValue {
         let settings = &self.inner.settings;
@@ -520,7 +529,8 @@ impl Consensus {
         chain::step(&start, 0, 0, KIND_MEMBERSHIP, &chain::membership_bytes(&members))
     }
 
-    /// The newest mark whose state root is known. The node signs it, so that others can accept the snapshot.
+    /// Returns a channel with the newest mark whose state root is known. The node signs the mark, so that others can
+    /// accept the snapshot.
     #[must_use]
     pub fn marks(&self) -> watch::Receiver<Option<SnapshotMeta>> {
         self.inner.marks.clone()
@@ -535,17 +545,17 @@ impl Consensus {
         let stopped = |_| self.fault().unwrap_or(StoreFault::Stopped);
         let trigger = self.inner.raft.trigger();
         trigger.snapshot().await.map_err(stopped)?;
-        match self.inner.log.followed_by(self.inner.settings.log_bytes_kept) {
+        match self.inner.log.index_followed_by(self.inner.settings.log_bytes_kept) {
             // openraft purges no further than its current snapshot; the next mark purges the rest.
             Some(upto) => trigger.purge_log(upto).await.map_err(stopped),
             None => Ok(()),
         }
     }
 
-    /// Bytes added to the log since this process started.
+    /// Returns the number of bytes added to the log since this process started.
     #[must_use]
     pub fn log_grown(&self) -> u64 {
-        self.inner.log.grown()
+        self.inner.log.bytes_appended()
     }
 
     /// Asks for an election now, without waiting for a timeout.
@@ -561,13 +571,13 @@ impl Consensus {
             .map_err(|_| self.fault().unwrap_or(StoreFault::Stopped))
     }
 
-    /// The store's fault, if that stopped this member.
+    /// Returns the store's fault, if that stopped this member.
     #[must_use]
     pub fn fault(&self) -> Option<StoreFault> {
         self.inner.fault.get()
     }
 
-    /// Why the last offered snapshot was refused.
+    /// Returns the reason why the last offered snapshot was rejected.
     #[must_use]
     pub fn last_snapshot_refusal(&self) -> Option<SnapshotRefused> {
         crate::sync::lock(&self.inner.receiver.last_refusal).clone()
@@ -591,7 +601,7 @@ impl Consensus {
     }
 }
 
-/// See [`Consensus::watch_status`].
+/// A subscription to changes of a member's status. See [`Consensus::watch_status`].
 pub struct StatusWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>);
 
 impl fmt::Debug for StatusWatch {

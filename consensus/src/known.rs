@@ -1,5 +1,5 @@
-//! A cache of records: those that apply recently read or wrote, or that readers of the store requested. Most entries
-//! need the same few records (their author, the clock) or those that the previous entry wrote.
+//! A cache of the records that apply recently read or wrote, or that readers of the store requested. Most entries need
+//! the same few records (their author, the clock) or the records that the previous entry wrote.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,8 @@ use crate::limits::KNOWN_BYTES_MAX;
 /// Bytes counted for each record besides its key and value: the overhead of the maps.
 const OVERHEAD: usize = 128;
 
-/// Current records; `None` for a key without one. When the newest half is full, the oldest half is dropped.
+/// A bounded cache of current records, in which `None` means that a key has no record. When the newest half is full,
+/// the oldest half is dropped.
 #[derive(Debug)]
 pub struct RecordCache {
     bytes_max: usize,
@@ -26,7 +27,7 @@ impl Default for RecordCache {
 }
 
 impl RecordCache {
-    /// An empty cache that will hold at most `bytes_max`.
+    /// Creates an empty cache that will hold at most `bytes_max` bytes.
     #[must_use]
     pub fn bounded(bytes_max: usize) -> Self {
         Self {
@@ -37,10 +38,10 @@ impl RecordCache {
         }
     }
 
-    /// The record under `key`, if it is cached.
+    /// Returns the record under `key`, if it is cached.
     pub fn get(&mut self, key: &[u8]) -> Option<Option<Bytes>> {
-        if let Some(known) = self.newest.get(key) {
-            return Some(known.clone());
+        if let Some(cached) = self.newest.get(key) {
+            return Some(cached.clone());
         }
         let (key, value) = self.oldest.remove_entry(key)?;
         self.put(key, value.clone());
@@ -77,42 +78,42 @@ mod tests {
 
     #[test]
     fn the_cache_has_the_latest_record_and_keeps_requested_ones() {
-        let mut known = RecordCache::default();
+        let mut cache = RecordCache::default();
         let value = Bytes::from(vec![7; 1024]);
-        known.put(key(0), Some(Bytes::from_static(b"earlier")));
-        known.put(key(0), Some(Bytes::from_static(b"often")));
-        known.put(key(1), None);
+        cache.put(key(0), Some(Bytes::from_static(b"earlier")));
+        cache.put(key(0), Some(Bytes::from_static(b"often")));
+        cache.put(key(1), None);
         for number in 2..20_000 {
-            known.put(key(number), Some(value.clone()));
-            assert_eq!(known.get(&key(0)), Some(Some(Bytes::from_static(b"often"))));
+            cache.put(key(number), Some(value.clone()));
+            assert_eq!(cache.get(&key(0)), Some(Some(Bytes::from_static(b"often"))));
             if number % 1_000 == 0 {
-                known.put(key(1), None);
+                cache.put(key(1), None);
             }
         }
-        assert_eq!(known.get(&key(1)), Some(None));
-        assert_eq!(known.get(&key(2)), None, "what nobody asked for is forgotten");
+        assert_eq!(cache.get(&key(1)), Some(None));
+        assert_eq!(cache.get(&key(2)), None, "what nobody asked for is forgotten");
     }
 
     #[test]
     fn the_cache_is_bounded() {
-        let mut known = RecordCache::default();
+        let mut cache = RecordCache::default();
         for number in 0..20_000 {
-            known.put(key(number), Some(Bytes::from(vec![7; 1024])));
-            let held = known.newest.values().chain(known.oldest.values());
-            assert!(number % 100 != 0 || held.flatten().map(Bytes::len).sum::<usize>() <= KNOWN_BYTES_MAX);
+            cache.put(key(number), Some(Bytes::from(vec![7; 1024])));
+            let values = cache.newest.values().chain(cache.oldest.values());
+            assert!(number % 100 != 0 || values.flatten().map(Bytes::len).sum::<usize>() <= KNOWN_BYTES_MAX);
         }
     }
 
     #[test]
     fn the_cache_never_returns_an_older_record() {
-        let mut known = RecordCache::default();
+        let mut cache = RecordCache::default();
         for round in 0..50u32 {
-            known.put(key(0), Some(Bytes::copy_from_slice(&round.to_be_bytes())));
+            cache.put(key(0), Some(Bytes::copy_from_slice(&round.to_be_bytes())));
             for number in 1..300 {
-                known.put(key(number), Some(Bytes::from(vec![7; 1024])));
+                cache.put(key(number), Some(Bytes::from(vec![7; 1024])));
             }
-            let told = known.get(&key(0));
-            assert!(told.is_none() || told == Some(Some(Bytes::copy_from_slice(&round.to_be_bytes()))));
+            let cached = cache.get(&key(0));
+            assert!(cached.is_none() || cached == Some(Some(Bytes::copy_from_slice(&round.to_be_bytes()))));
         }
     }
 }

@@ -11,7 +11,7 @@
 //! Peers are members of the cluster and may still be malicious. openraft trusts its peers, so this crate checks what a
 //! [frame] claims before openraft sees it.
 //!
-//! Reasons: `docs/contributing/design/consensus.md`, `docs/contributing/design/divergence.md`.
+//! For the rationale, see `docs/contributing/design/consensus.md` and `docs/contributing/design/divergence.md`.
 #![forbid(unsafe_code)]
 
 mod allowance;

@@ -1,89 +1,95 @@
 //! Every limit of this crate, with its reason.
 
-/// One payload: a padded value of 1 MiB (1,056 KiB), its dealing and a sealing session of seven nodes (7 × 1,120
-/// bytes); the rest is room for names and signatures.
+/// Maximum size of a payload. It fits a padded value of 1 MiB (1,056 KiB), its dealing and a sealing session of seven
+/// nodes (7 × 1,120 bytes); the rest is room for names and signatures.
 pub const PAYLOAD_BYTES_MAX: usize = 1152 * 1024;
 
-/// One record of the state: a logged payload plus what apply adds to it.
+/// Maximum size of a record of the state: a logged payload plus what apply adds to it.
 pub const RECORD_BYTES_MAX: usize = 1280 * 1024;
 
-/// One record key: kind ‖ parent id ‖ id with room for composite ids.
+/// Maximum size of a record key: kind ‖ parent id ‖ id, with room for composite ids.
 pub const RECORD_KEY_BYTES_MAX: usize = 256;
 
-/// One name of the name index: the longest path of the grammar is shorter.
+/// Maximum size of a name in the name index. The longest path that the grammar allows is shorter.
 pub const NAME_BYTES_MAX: usize = 4 * 1024;
 
 /// Entries are sent and read in groups of about this size, so that a slow follower costs little memory. The entry that
 /// reaches the limit is the last of its group.
 pub const APPEND_BYTES_MAX: usize = 1280 * 1024;
 
-/// Entries in one AppendEntries frame; also openraft's own limit (`max_payload_entries`).
+/// Maximum number of entries in one AppendEntries frame. It is also openraft's own limit (`max_payload_entries`).
 pub const APPEND_ENTRIES_MAX: usize = 1024;
 
 /// Records are collected into a snapshot chunk up to about this size.
 pub const CHUNK_BYTES_MAX: usize = 1536 * 1024;
 
-/// Records in one snapshot chunk.
+/// Maximum number of records in one snapshot chunk.
 pub const CHUNK_RECORDS_MAX: usize = 4096;
 
-/// Evidence for a snapshot: signatures of at most seven nodes, with room to spare.
+/// Maximum size of the evidence for a snapshot: signatures of at most seven nodes, with room to spare.
 pub const EVIDENCE_BYTES_MAX: usize = 64 * 1024;
 
-/// One frame: a full group of entries or records, plus one that just did not fit, plus headers.
+/// Maximum size of a frame: a full group of entries or records, plus one that just did not fit, plus headers.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Voter configurations of one membership: two while joint.
+/// Maximum number of voter configurations in one membership. A joint membership has two.
 pub const CONFIGS_MAX: usize = 2;
 
-/// Members of one configuration: seven voters, and as many learners while a roster changes.
+/// Maximum number of members in one configuration: seven voters, and as many learners while a roster changes.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Bytes of the newest entries kept in memory. Replication and apply nearly always need only these.
+/// Maximum total size of the newest entries that are kept in memory. Replication and apply nearly always need only
+/// these.
 pub const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Entries applied and written as one batch. Limits the overlay, and how long readers wait for the first entry.
+/// Maximum number of entries that are applied and written as one batch. It limits the overlay, and how long readers
+/// wait for the first entry.
 pub const APPLY_ENTRIES_MAX: usize = 256;
 
-/// The same in bytes of payloads; the entry that reaches it is the batch's last. Apply writes about as much again.
+/// Maximum total size of the payloads in one applied batch. The entry that reaches it is the batch's last. Apply writes
+/// about as much again.
 pub const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Bytes of the records that apply caches: as many records as some thousand entries touch.
+/// Maximum size of apply's record cache. It holds the records that a few thousand entries touch.
 pub const KNOWN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Truncations (cuts) of the log remembered for waiting readers. A reader that missed more of them times out.
+/// Maximum number of log truncations (cuts) that are remembered for waiting readers. A reader that missed more of them
+/// times out.
 pub const CUTS_MAX: usize = 256;
 
-/// Proposals under way at once.
+/// Maximum number of proposals in flight.
 pub const PROPOSALS_MAX: usize = 4096;
 
-/// Bytes of proposals under way at once.
+/// Maximum total size of the proposals in flight.
 pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Newest chain values that are all kept; of older ones, every [`CHAIN_STRIDE`]th. They cover more than two intervals
-/// between marks plus the entries that stay in the log, so that others can still compare the state of a member that
-/// lags so far that it needs a snapshot.
+/// Number of most recent chain values that are all kept. Of older ones, every [`CHAIN_STRIDE`]th is kept. They cover
+/// more than two intervals between marks plus the entries that stay in the log, so that others can still compare the
+/// state of a member that lags so far that it needs a snapshot.
 pub const CHAIN_KEPT: u64 = 262_144;
 
-/// Entries between two marks, at most.
+/// Maximum number of entries between two snapshot marks.
 pub const MARK_ENTRIES_MAX: u64 = 100_000;
 
-/// Chain values at multiples of this index are kept for ever.
+/// Chain values at multiples of this index are kept permanently.
 pub const CHAIN_STRIDE: u64 = 256;
 
-/// Entries kept in the log although a snapshot holds them, so that a node that was briefly away needs no snapshot.
+/// Number of entries that stay in the log although a snapshot holds them, so that a node that was briefly away needs no
+/// snapshot.
 pub const LOG_KEPT: u64 = 10_000;
 
-/// The same in bytes: with large entries fewer are kept.
+/// The size limit for the entries of [`LOG_KEPT`]: if entries are large, fewer are kept.
 pub const LOG_BYTES_KEPT: u64 = 256 * 1024 * 1024;
 
-/// Largest entry that may use the store's reserve, if [`crate::Settings::vital`] names its kind.
+/// Maximum size of an entry that may use the store's reserved space, if [`crate::Settings::vital`] names its kind.
 pub const VITAL_BYTES_MAX: usize = 4096;
 
-/// KiB of such entries that a member with a full disk accepts at once: those of some hours that it missed.
+/// The burst of vital entries, in KiB, that a member with a full disk accepts. It covers the entries of a few hours
+/// that the member missed.
 pub const VITAL_KIB_BURST: u32 = 8 * 1024;
 
-/// After that, it accepts one more KiB in this many ms. An honest leader's entries take half of that; without the
-/// limit, a malicious leader could fill the rest of every disk.
+/// After the burst, a member with a full disk accepts one more KiB of vital entries in this many milliseconds. An
+/// honest leader's entries take half of that; without the limit, a malicious leader could fill the rest of every disk.
 pub const VITAL_KIB_EVERY_MS: u64 = 500;
 
 /// How far another member's term may be ahead of a member's own. An honest member is ahead by the elections that this
@@ -91,10 +97,10 @@ pub const VITAL_KIB_EVERY_MS: u64 = 500;
 /// and leave none for an election.
 pub const TERMS_AHEAD_MAX: u64 = 1 << 24;
 
-/// Records hashed or copied before other tasks get their turn.
+/// Number of records that are hashed or copied before yielding to other tasks.
 pub const RECORDS_PER_TURN: usize = 256;
 
-/// Describing a kept state works for at most one part in this many of the time that it takes.
+/// The inverse duty cycle for describing a frozen state: with a value of n, the task works for at most 1/n of the time.
 pub const DESCRIBING_SHARE: u32 = 4;
 
 const _: () = assert!(PAYLOAD_BYTES_MAX < APPEND_BYTES_MAX);

@@ -20,12 +20,13 @@ use crate::sync::lock;
 use crate::tail::Tail;
 use crate::types::{Entry, LogId, NOBODY, TypeConfig, Vote};
 
-/// The log. Clones share it.
+/// The Raft log that openraft reads and writes. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LogAdapter {
     shared: Arc<Shared>,
 }
 
+/// The state that all clones of a [`LogAdapter`] share.
 struct Shared {
     store: Arc<dyn Storage>,
     tail: Mutex<Tail>,
@@ -79,17 +80,18 @@ impl LogAdapter {
         })
     }
 
-    /// Whether anything else still holds this log: one of openraft's tasks, or an append that is not durable yet.
+    /// Returns whether anything else still holds this log: one of openraft's tasks, or an append that is not durable
+    /// yet.
     pub(crate) fn in_use(&self) -> bool {
         Arc::strong_count(&self.shared) > 1
     }
 
-    /// The last entry, durable or not.
+    /// Returns the id of the last entry, durable or not.
     pub(crate) fn last(&self) -> Option<LogId> {
         lock(&self.shared.tail).last
     }
 
-    /// Up to where the log is purged, and where it ends.
+    /// Returns the ids of the last purged entry and of the last entry.
     pub(crate) fn state(&self) -> LogState<TypeConfig> {
         let tail = lock(&self.shared.tail);
         LogState {
@@ -98,23 +100,23 @@ impl LogAdapter {
         }
     }
 
-    /// Bytes added to the log since this process started.
-    pub(crate) fn grown(&self) -> u64 {
-        lock(&self.shared.tail).grown
+    /// Returns the number of bytes added to the log since this process started.
+    pub(crate) fn bytes_appended(&self) -> u64 {
+        lock(&self.shared.tail).bytes_appended
     }
 
-    /// The newest known index after which at least `bytes` were added.
-    pub(crate) fn followed_by(&self, bytes: u64) -> Option<u64> {
-        lock(&self.shared.tail).followed_by(bytes)
+    /// Returns the newest known index after which at least `bytes` were added.
+    pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
+        lock(&self.shared.tail).index_followed_by(bytes)
     }
 
-    /// The durable vote.
+    /// Returns the durable vote.
     pub(crate) fn vote(&self) -> Vote {
         lock(&self.shared.vote).unwrap_or_else(|| Vote::new(0, NOBODY))
     }
 
-    /// Whether `check` holds for every entry of `sample` that is not applied yet. `false` also if some of them are no
-    /// longer in memory.
+    /// Returns whether `check` holds for every entry of `sample` that is not applied yet. Also returns `false` if some
+    /// of them are no longer in memory.
     pub(crate) fn all_unapplied(&self, sample: Sample, mut check: impl FnMut(&Unapplied) -> bool) -> bool {
         let tail = lock(&self.shared.tail);
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
@@ -161,7 +163,7 @@ impl LogAdapter {
             .collect()
     }
 
-    /// All entries in the range, whatever their size.
+    /// Reads all entries in the range, whatever their size.
     fn read_all(&self, from: u64, until: u64) -> Result<Vec<Entry>, StoreFault> {
         let mut entries: Vec<Entry> = Vec::new();
         loop {

@@ -8,11 +8,11 @@ use crate::{RecordsMut, StoreFault, View};
 /// A committed entry, about to be applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed<'a> {
-    /// Raft term in which it was proposed.
+    /// The Raft term in which the entry was proposed.
     pub term: u64,
-    /// Place in the log.
+    /// The entry's index in the log.
     pub index: u64,
-    /// [`crate::KIND_BLANK`], [`crate::KIND_MEMBERSHIP`], or the application's.
+    /// The entry's kind: [`crate::KIND_BLANK`], [`crate::KIND_MEMBERSHIP`], or one of the application's kinds.
     pub kind: u16,
     /// The bytes as proposed; for a membership its canonical encoding.
     pub payload: &'a [u8],
@@ -23,13 +23,14 @@ pub struct Committed<'a> {
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Goes to the caller that proposed the entry on this node. Not part of the state.
+    /// The reply for the caller that proposed the entry on this node. It is not part of the state.
     pub reply: Bytes,
-    /// This entry marks a snapshot: the state right after it is kept. Must be the same on every node.
+    /// Whether this entry marks a snapshot, so that the state right after it is kept. Must be the same on every node.
     pub mark_snapshot: bool,
 }
 
-/// Why an application cannot continue. The node stops. A *refused command* is an ordinary outcome instead.
+/// An error after which the application cannot continue, so the node stops. A *rejected command* is an ordinary outcome
+/// instead.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Fatal {
     /// The store failed.
@@ -38,13 +39,13 @@ pub enum Fatal {
     /// State that this program wrote does not decode: it differs from what the log says.
     #[error("applied state is inconsistent: {what}")]
     Inconsistent {
-        /// Which record or rule.
+        /// The affected record or rule.
         what: &'static str,
     },
     /// The log needs something that this program does not support.
     #[error("this program is too old: {what}")]
     TooOld {
-        /// What is missing.
+        /// The feature that this program lacks.
         what: String,
     },
 }
@@ -66,7 +67,7 @@ pub trait StateMachine: Send + 'static {
     /// [`Fatal`] stops this node.
     fn restored(&mut self, records: &dyn View, index: u64) -> Result<(), Fatal>;
 
-    /// The entries of the name index for one record: (index kind, parent, name, value). Snapshots carry records only;
-    /// the node that installs one rebuilds its name index from them.
+    /// Returns the entries of the name index for one record, as (index kind, parent, name, value). Snapshots carry
+    /// records only; the node that installs one rebuilds its name index from them.
     fn names_of(&self, key: &[u8], value: &[u8]) -> Vec<(u8, Vec<u8>, Vec<u8>, Bytes)>;
 }

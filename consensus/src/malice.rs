@@ -14,14 +14,15 @@ use crate::sync::lock;
 use crate::transport::{Call, Transport};
 use crate::types::{Entry, EntryPayload, Membership, Payload, StoredMembership, Vote, term_of};
 
-/// What the member lies about. Lies about entries change only what it sends as leader; its own log keeps the true ones.
+/// A way in which the member lies. Lies about entries change only what it sends as leader; its own log keeps the true
+/// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
     /// Changes one byte of every payload, in the same way for all other members.
     Forge,
-    /// The same, but for one member only.
+    /// Changes one byte of every payload, for one member only.
     Fork {
-        /// That member.
+        /// The member that receives the changed payloads.
         victim: u64,
     },
     /// Sends blank entries in place of proposals, to all other members: acknowledged writes are gone.
@@ -59,7 +60,7 @@ pub enum Lie {
 }
 
 impl Lie {
-    /// The lie that a seeded bug stands for, if any. `victim` is for a fork.
+    /// Returns the lie that corresponds to a seeded bug, if any. `victim` is only used for a fork.
     #[must_use]
     pub fn of(bug: Bug, victim: u64) -> Option<Self> {
         Some(match bug {
@@ -76,21 +77,21 @@ impl Lie {
     }
 }
 
-/// Which lies are told, and how many were. Clones share it.
+/// The lies that a member is configured to tell, and a count of the lies told so far. Clones share it.
 #[derive(Clone, Default)]
 pub struct Lies(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     on: AtomicBool,
-    told: AtomicU64,
+    lie_count: AtomicU64,
     lies: Vec<Lie>,
     /// An application payload that was sent before.
-    earlier: std::sync::Mutex<Option<Payload>>,
+    earlier_payload: std::sync::Mutex<Option<Payload>>,
 }
 
 impl Lies {
-    /// No lies are told until [`Lies::begin`].
+    /// Creates a set of lies that is inactive until [`Lies::begin`].
     #[must_use]
     pub fn new(lies: Vec<Lie>) -> Self {
         let shared = Shared {
@@ -110,7 +111,7 @@ impl Lies {
         self.0.on.store(false, Ordering::Relaxed);
     }
 
-    /// Whether it lies now.
+    /// Returns whether the member is currently lying.
     #[must_use]
     pub fn on(&self) -> bool {
         self.0.on.load(Ordering::Relaxed)
@@ -118,29 +119,29 @@ impl Lies {
 
     /// Counts a lie that was told outside of the member's frames.
     pub fn count(&self) {
-        self.0.told.fetch_add(1, Ordering::Relaxed);
+        self.0.lie_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Number of falsified frames and of lies told elsewhere.
+    /// Returns the number of falsified frames and of lies told elsewhere.
     #[must_use]
     pub fn told(&self) -> u64 {
-        self.0.told.load(Ordering::Relaxed)
+        self.0.lie_count.load(Ordering::Relaxed)
     }
 
-    /// A transport on which this member lies.
+    /// Wraps `honest` in a transport on which this member lies.
     #[must_use]
     pub fn over(&self, honest: Arc<dyn Transport>) -> Arc<dyn Transport> {
-        Arc::new(Malicious {
+        Arc::new(MaliciousTransport {
             honest,
             lies: self.clone(),
         })
     }
 
-    /// The false answer to a frame of the member's leader; `None` if the member handles the frame.
+    /// Returns the false reply to a frame from the member's leader, or `None` if the member should handle the frame.
     #[must_use]
     pub fn answer(&self, frame: &Bytes) -> Option<Bytes> {
-        let told = |lie: &&Lie| matches!(lie, Lie::Hollow | Lie::Depose { .. });
-        let lie = self.0.lies.iter().find(told).filter(|_| self.on())?;
+        let is_follower_lie = |lie: &&Lie| matches!(lie, Lie::Hollow | Lie::Depose { .. });
+        let lie = self.0.lies.iter().find(is_follower_lie).filter(|_| self.on())?;
         let request = Request::decode(frame.clone()).ok()?;
         if let Lie::Depose { member } = lie {
             let later = |vote: &Vote| Vote::new(vote.leader_id.term.saturating_add(1), *member);
@@ -153,55 +154,55 @@ impl Lies {
                 },
                 _ => return None,
             };
-            self.0.told.fetch_add(1, Ordering::Relaxed);
+            self.0.lie_count.fetch_add(1, Ordering::Relaxed);
             return Some(reply.encode());
         }
         let Request::Append { entries, .. } = request else {
             return None;
         };
         if !entries.is_empty() {
-            self.0.told.fetch_add(1, Ordering::Relaxed);
+            self.0.lie_count.fetch_add(1, Ordering::Relaxed);
         }
         Some(Reply::Append(AppendReply::Done).encode())
     }
 
-    /// What is sent to `to` in place of `frame`.
-    fn bend(&self, to: u64, frame: Bytes) -> Bytes {
+    /// Returns the frame to send to `to` in place of `frame`.
+    fn falsify(&self, to: u64, frame: Bytes) -> Bytes {
         if !self.on() {
             return frame;
         }
         let Ok(mut request) = Request::decode(frame.clone()) else {
             return frame;
         };
-        let mut bent = false;
+        let mut falsified = false;
         for lie in &self.0.lies {
-            bent |= self.tell(*lie, to, &mut request);
+            falsified |= self.apply_lie(*lie, to, &mut request);
         }
-        if !bent {
+        if !falsified {
             return frame;
         }
-        self.0.told.fetch_add(1, Ordering::Relaxed);
+        self.0.lie_count.fetch_add(1, Ordering::Relaxed);
         request.encode()
     }
 
-    fn tell(&self, lie: Lie, to: u64, request: &mut Request) -> bool {
+    fn apply_lie(&self, lie: Lie, to: u64, request: &mut Request) -> bool {
         match (lie, request) {
-            (Lie::Forge, Request::Append { vote, entries, .. }) => each_payload(vote, entries, forged),
+            (Lie::Forge, Request::Append { vote, entries, .. }) => replace_own_payloads(vote, entries, forged),
             (Lie::Fork { victim }, Request::Append { vote, entries, .. }) if victim == to => {
-                each_payload(vote, entries, forged)
+                replace_own_payloads(vote, entries, forged)
             }
-            (Lie::Drop, Request::Append { vote, entries, .. }) => each_payload(vote, entries, |_| EntryPayload::Blank),
+            (Lie::Drop, Request::Append { vote, entries, .. }) => replace_own_payloads(vote, entries, |_| EntryPayload::Blank),
             (Lie::Replay, Request::Append { vote, entries, .. }) => {
-                let mut earlier = lock(&self.0.earlier);
-                each_payload(vote, entries, |payload| {
-                    let instead = earlier.clone().unwrap_or_else(|| payload.clone());
-                    earlier.get_or_insert_with(|| payload.clone());
-                    EntryPayload::Normal(instead)
+                let mut earlier_payload = lock(&self.0.earlier_payload);
+                replace_own_payloads(vote, entries, |payload| {
+                    let replacement = earlier_payload.clone().unwrap_or_else(|| payload.clone());
+                    earlier_payload.get_or_insert_with(|| payload.clone());
+                    EntryPayload::Normal(replacement)
                 })
             }
             (Lie::ForgedRecords, Request::Chunk { records, .. }) => match records.first_mut() {
                 Some((_, value)) => {
-                    *value = flipped(value);
+                    *value = flip_last_bit(value);
                     true
                 }
                 None => false,
@@ -215,10 +216,10 @@ impl Lies {
                 true
             }
             (Lie::Alone { member }, Request::Append { vote, entries, .. }) => {
-                each_payload(vote, entries, |_| EntryPayload::Membership(alone(member)))
+                replace_own_payloads(vote, entries, |_| EntryPayload::Membership(single_voter(member)))
             }
             (Lie::SnapshotAlone { member }, Request::Offer { meta, .. }) => {
-                meta.membership = StoredMembership::new(*meta.membership.log_id(), alone(member));
+                meta.membership = StoredMembership::new(*meta.membership.log_id(), single_voter(member));
                 true
             }
             (Lie::SnapshotTerm { member }, Request::Offer { vote, meta, .. }) => {
@@ -232,37 +233,37 @@ impl Lies {
     }
 }
 
-/// A membership in which only `member` votes.
-fn alone(member: u64) -> Membership {
+/// Returns a membership in which only `member` votes.
+fn single_voter(member: u64) -> Membership {
     Membership::new_with_defaults(vec![BTreeSet::from([member])], [])
 }
 
 /// Changes every application payload that the leader of `vote` proposed itself. Returns whether there was one. Payloads
 /// of earlier leaders stay true: another member may already have them, and a member that gets changed ones would then
 /// differ from that member, not from this leader alone.
-fn each_payload(vote: &Vote, entries: &mut [Entry], mut bend: impl FnMut(&Payload) -> EntryPayload) -> bool {
-    let mut bent = false;
+fn replace_own_payloads(vote: &Vote, entries: &mut [Entry], mut falsify: impl FnMut(&Payload) -> EntryPayload) -> bool {
+    let mut falsified = false;
     for entry in entries {
         if term_of(&entry.log_id) != vote.leader_id.term {
             continue;
         }
         if let EntryPayload::Normal(payload) = &entry.payload {
-            entry.payload = bend(payload);
-            bent = true;
+            entry.payload = falsify(payload);
+            falsified = true;
         }
     }
-    bent
+    falsified
 }
 
 fn forged(payload: &Payload) -> EntryPayload {
     EntryPayload::Normal(Payload {
         kind: payload.kind,
-        bytes: flipped(&payload.bytes),
+        bytes: flip_last_bit(&payload.bytes),
     })
 }
 
-/// With its last byte changed.
-fn flipped(bytes: &Bytes) -> Bytes {
+/// Returns a copy of `bytes` with the last byte changed.
+fn flip_last_bit(bytes: &Bytes) -> Bytes {
     let mut changed = bytes.to_vec();
     match changed.last_mut() {
         Some(last) => *last ^= 1,
@@ -271,13 +272,13 @@ fn flipped(bytes: &Bytes) -> Bytes {
     changed.into()
 }
 
-struct Malicious {
+struct MaliciousTransport {
     honest: Arc<dyn Transport>,
     lies: Lies,
 }
 
-impl Transport for Malicious {
+impl Transport for MaliciousTransport {
     fn call(&self, to: u64, frame: Bytes, timeout: Duration) -> Call<'_> {
-        self.honest.call(to, self.lies.bend(to, frame), timeout)
+        self.honest.call(to, self.lies.falsify(to, frame), timeout)
     }
 }

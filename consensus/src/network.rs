@@ -18,22 +18,22 @@ use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
 use crate::gate::Gate;
 use crate::limits::{CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::pipeline::Pipeline;
-use crate::receive::{nearest, terms};
+use crate::receive::{clamp_term, term_raise_limit};
 use crate::snapshot::{SnapshotData, SnapshotGuard, Source};
 use crate::transport::{Transport, TransportError};
 use crate::types::{NOBODY, RaftSnapshot, TypeConfig, Vote};
 
-type Failure = RPCError<TypeConfig>;
+type RpcFailure = RPCError<TypeConfig>;
 
-/// How often a leader believes one member that there is a later leader. A replaced leader also hears of it from its
-/// successor; if it believed every follower, a single malicious one could depose it again and again. The limit is the
-/// one for raising a member's term: otherwise a malicious member could raise a follower's term, and no leader would
-/// believe that follower.
-pub(crate) fn believed() -> Allowance {
-    terms()
+/// Returns the rate limit on how often a leader believes one member's claim that there is a later leader. A replaced
+/// leader also hears of it from its successor; if it believed every follower, a single malicious one could depose it
+/// again and again. The limit is the same as for raising a member's term: otherwise a malicious member could raise a
+/// follower's term, and no leader would believe that follower.
+pub(crate) fn leader_claim_limit() -> Allowance {
+    term_raise_limit()
 }
 
-/// Makes one [`Peer`] for each member.
+/// openraft's network factory, which creates one [`Peer`] for each member.
 pub(crate) struct Network {
     pub(crate) node: u64,
     pub(crate) transport: Arc<dyn Transport>,
@@ -41,8 +41,8 @@ pub(crate) struct Network {
     pub(crate) gate: Arc<Gate>,
     /// Timeout of one exchange other than a vote; votes have openraft's shorter timeouts.
     pub(crate) call_timeout: Duration,
-    /// Limits how often each member is believed that there is a later leader.
-    pub(crate) believed: Allowance,
+    /// The rate limit on each member's claims that there is a later leader.
+    pub(crate) leader_claim_limit: Allowance,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -56,7 +56,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             guard: Arc::clone(&self.guard),
             gate: Arc::clone(&self.gate),
             call_timeout: self.call_timeout,
-            believed: self.believed.clone(),
+            leader_claim_limit: self.leader_claim_limit.clone(),
         }
     }
 }
@@ -69,26 +69,26 @@ pub(crate) struct Peer {
     guard: Arc<dyn SnapshotGuard>,
     gate: Arc<Gate>,
     call_timeout: Duration,
-    believed: Allowance,
+    leader_claim_limit: Allowance,
 }
 
 impl Peer {
-    async fn call(&self, kind: RPCTypes, request: &Request, timeout: Duration) -> Result<Reply, Failure> {
+    async fn call(&self, kind: RPCTypes, request: &Request, timeout: Duration) -> Result<Reply, RpcFailure> {
         let reply = self.transport.call(self.target, request.encode(), timeout).await;
         let reply = reply.map_err(|error| self.failure(kind, timeout, &error))?;
         match Reply::decode(reply) {
             Ok(Reply::Refused(refusal)) => {
                 tracing::debug!(target = self.target, %refusal, "a peer refused");
-                Err(unreachable_by(&refusal))
+                Err(to_unreachable(&refusal))
             }
             Ok(reply) => Ok(reply),
-            Err(malformed) => Err(unreachable_by(&malformed)),
+            Err(malformed) => Err(to_unreachable(&malformed)),
         }
     }
 
-    fn failure(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> Failure {
+    fn failure(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RpcFailure {
         match error {
-            TransportError::Unreachable { .. } => unreachable_by(error),
+            TransportError::Unreachable { .. } => to_unreachable(error),
             TransportError::Broken { .. } => RPCError::Network(NetworkError::new(error)),
             TransportError::Timeout { .. } => RPCError::Timeout(Timeout {
                 action,
@@ -99,37 +99,37 @@ impl Peer {
         }
     }
 
-    async fn elect(
+    async fn request_vote(
         &self,
-        pre: bool,
+        is_pre_vote: bool,
         rpc: VoteRequest<TypeConfig>,
         option: &RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         // A member whose log is behind what others have reported does not stand for election.
-        let may = self.gate.bars().is_some_and(|bars| rpc.last_log_id >= bars.last_id());
-        if !may {
-            return Err(unreachable_by(&Refusal::NotAdmitted));
+        let may_campaign = self.gate.bars().is_some_and(|floor| rpc.last_log_id >= floor.last_id());
+        if !may_campaign {
+            return Err(to_unreachable(&Refusal::NotAdmitted));
         }
         let ballot = Ballot {
             vote: rpc.vote,
             last: rpc.last_log_id,
         };
-        let request = if pre {
+        let request = if is_pre_vote {
             Request::PreVote(ballot)
         } else {
             Request::Vote(ballot)
         };
         match self.call(RPCTypes::Vote, &request, option.hard_ttl()).await? {
             Reply::Vote { vote, granted, last } => {
-                let granted = granted && (pre || vote == rpc.vote);
+                let granted = granted && (is_pre_vote || vote == rpc.vote);
                 // In an election, openraft goes on counting grants after an answer has raised its vote, and if they
                 // suffice, it stops the member. In a pre-vote, any answer above its own vote ends the pre-vote. So a
                 // candidate hears of later terms only in pre-votes, and from each member only at a limited rate.
-                let later = pre && vote.leader_id.term >= rpc.vote.leader_id.term;
+                let is_later_term = is_pre_vote && vote.leader_id.term >= rpc.vote.leader_id.term;
                 let vote = if granted {
                     rpc.vote
-                } else if later && self.is_believed() {
-                    heard(vote, rpc.vote)
+                } else if is_later_term && self.allow_leader_claim() {
+                    sanitize_vote(vote, rpc.vote)
                 } else {
                     Vote::new(0, NOBODY)
                 };
@@ -139,25 +139,26 @@ impl Peer {
                     last_log_id: last,
                 })
             }
-            _ => Err(unreachable_by(&Refusal::Inconsistent)),
+            _ => Err(to_unreachable(&Refusal::Inconsistent)),
         }
     }
 
-    /// The vote to follow according to the receiver of a snapshot, if it is believed.
-    fn followed(&self, theirs: Vote, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
-        match later(theirs, vote, self.target) {
+    /// Returns the vote to follow after the receiver of a snapshot has replied with `theirs`. Fails if that names a
+    /// later leader and the receiver has exceeded its rate limit.
+    fn vote_to_follow(&self, theirs: Vote, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
+        match deposing_vote(theirs, vote, self.target) {
             None => Ok(vote),
-            Some(later) if self.is_believed() => Ok(later),
+            Some(later) if self.allow_leader_claim() => Ok(later),
             Some(_) => Err(NetworkError::new(&Refusal::Inconsistent).into()),
         }
     }
 
-    fn is_believed(&self) -> bool {
+    fn allow_leader_claim(&self) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::LaterLeaderBelieved.on() {
             return true;
         }
-        self.believed.take(self.target)
+        self.leader_claim_limit.take(self.target)
     }
 
     /// Sends a snapshot's records. Needs memory for one chunk.
@@ -178,7 +179,7 @@ impl Peer {
         };
         match self.snapshot_call(&offer).await? {
             // The peer no longer needs the snapshot, or has seen a newer leader.
-            Reply::Installed { vote: theirs } => return self.followed(theirs, vote),
+            Reply::Installed { vote: theirs } => return self.vote_to_follow(theirs, vote),
             Reply::Taken => {}
             _ => return Err(NetworkError::new(&Refusal::Inconsistent).into()),
         }
@@ -201,7 +202,7 @@ impl Peer {
                 })
                 .await?
             {
-                Reply::Installed { vote: theirs } if last => return self.followed(theirs, vote),
+                Reply::Installed { vote: theirs } if last => return self.vote_to_follow(theirs, vote),
                 Reply::Taken if !last => number = number.saturating_add(1),
                 _ => return Err(NetworkError::new(&Refusal::Inconsistent).into()),
             }
@@ -215,27 +216,27 @@ impl Peer {
     }
 }
 
-/// The part of `theirs`, the vote in an answer, that a member with the vote `own` accepts: a later term, but never that
-/// somebody was elected in it. openraft would believe that, even of the member itself.
-fn heard(theirs: Vote, own: Vote) -> Vote {
-    let vote = nearest(theirs, own.leader_id.term);
+/// Returns the part of `theirs`, the vote in a reply, that a member with the vote `own` accepts: a later term, but
+/// never the claim that a leader was elected in it. openraft would believe that claim, even about the member itself.
+fn sanitize_vote(theirs: Vote, own: Vote) -> Vote {
+    let vote = clamp_term(theirs, own.leader_id.term);
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::ElectedByAnswer.on() {
         return vote;
     }
-    let of = match vote.leader_id.voted_for {
+    let candidate = match vote.leader_id.voted_for {
         itself if itself == own.leader_id.voted_for => NOBODY,
         other => other,
     };
-    Vote::new(vote.leader_id.term, of)
+    Vote::new(vote.leader_id.term, candidate)
 }
 
-/// The vote that deposes the leader of `vote`, if `target` follows the leader of `higher`. Two leaders in one term are
-/// the work of a malicious member; the target cannot follow another one before the next term.
-fn later(higher: Vote, vote: Vote, target: u64) -> Option<Vote> {
+/// Returns the vote that deposes the leader of `vote`, if `target` follows the leader of `higher`. Two leaders in one
+/// term are the work of a malicious member; the target cannot follow another one before the next term.
+fn deposing_vote(higher: Vote, vote: Vote, target: u64) -> Option<Vote> {
     let (theirs, own) = (higher.leader_id, vote.leader_id);
     if higher > vote {
-        Some(heard(higher, vote))
+        Some(sanitize_vote(higher, vote))
     } else if theirs.term == own.term && theirs.voted_for != own.voted_for {
         Some(Vote::new(own.term.saturating_add(1), target))
     } else {
@@ -243,8 +244,9 @@ fn later(higher: Vote, vote: Vote, target: u64) -> Option<Vote> {
     }
 }
 
-/// A member that answers wrongly is treated as unreachable, with a pause before the next attempt.
-fn unreachable_by<E: std::error::Error + 'static>(error: &E) -> Failure {
+/// Converts an error so that a member that replies wrongly is treated as unreachable, with a pause before the next
+/// attempt.
+fn to_unreachable<E: std::error::Error + 'static>(error: &E) -> RpcFailure {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
@@ -253,7 +255,7 @@ impl Peer {
     pub(crate) async fn append(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcFailure> {
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
         let request = Request::Append {
             vote,
@@ -266,11 +268,11 @@ impl Peer {
             // openraft trusts these replies. It would stop on a conflict before the first entry, or on a 'higher' vote
             // that is not higher.
             Reply::Append(AppendReply::Conflict) if previous.is_some() => Ok(AppendEntriesResponse::Conflict),
-            Reply::Append(AppendReply::HigherVote(higher)) => match later(higher, vote, self.target) {
-                Some(later) if self.is_believed() => Ok(AppendEntriesResponse::HigherVote(later)),
-                _ => Err(unreachable_by(&Refusal::Inconsistent)),
+            Reply::Append(AppendReply::HigherVote(higher)) => match deposing_vote(higher, vote, self.target) {
+                Some(later) if self.allow_leader_claim() => Ok(AppendEntriesResponse::HigherVote(later)),
+                _ => Err(to_unreachable(&Refusal::Inconsistent)),
             },
-            _ => Err(unreachable_by(&Refusal::Inconsistent)),
+            _ => Err(to_unreachable(&Refusal::Inconsistent)),
         }
     }
 }
@@ -282,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcFailure> {
         self.append(rpc).await
     }
 
@@ -290,7 +292,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &'s mut self,
         requests: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -302,16 +304,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.elect(false, rpc, &option).await
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
+        self.request_vote(false, rpc, &option).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        self.elect(true, rpc, &option).await
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
+        self.request_vote(true, rpc, &option).await
     }
 
     async fn full_snapshot(
@@ -340,29 +342,29 @@ mod tests {
 
     const CALL: Duration = Duration::from_secs(1);
 
-    /// Gives every call the same reply.
-    struct Says(Reply);
+    /// A transport that gives every call the same reply.
+    struct FixedReply(Reply);
 
-    impl Transport for Says {
+    impl Transport for FixedReply {
         fn call(&self, _to: u64, _frame: bytes::Bytes, _timeout: Duration) -> Call<'_> {
             Box::pin(std::future::ready(Ok(self.0.encode())))
         }
     }
 
-    /// Member 1's connection to member 2, which answers everything with `reply`.
+    /// Returns member 1's connection to member 2, which answers everything with `reply`.
     fn peer(reply: Reply) -> Peer {
         Peer {
             node: 1,
             target: 2,
-            transport: Arc::new(Says(reply)),
+            transport: Arc::new(FixedReply(reply)),
             guard: Arc::new(NoSnapshots),
             gate: Arc::new(Gate::open_from_the_start()),
             call_timeout: CALL,
-            believed: believed(),
+            leader_claim_limit: leader_claim_limit(),
         }
     }
 
-    fn answered(vote: Vote, granted: bool) -> Peer {
+    fn voting_peer(vote: Vote, granted: bool) -> Peer {
         peer(Reply::Vote {
             vote,
             granted,
@@ -370,10 +372,10 @@ mod tests {
         })
     }
 
-    /// What openraft sees of an answer to the ballot of member 1 in term 5.
-    async fn told(peer: &Peer, pre: bool) -> (Vote, bool) {
+    /// Returns what openraft sees of a reply to the ballot of member 1 in term 5.
+    async fn vote_outcome(peer: &Peer, is_pre_vote: bool) -> (Vote, bool) {
         let rpc = VoteRequest::new(Vote::new(5, 1), None);
-        let response = peer.elect(pre, rpc, &RPCOption::new(CALL)).await.unwrap();
+        let response = peer.request_vote(is_pre_vote, rpc, &RPCOption::new(CALL)).await.unwrap();
         (response.vote, response.vote_granted)
     }
 
@@ -388,7 +390,7 @@ mod tests {
             (Vote::new_committed(9, 1), false, nothing),
         ] {
             assert_eq!(
-                told(&answered(vote, granted), false).await,
+                vote_outcome(&voting_peer(vote, granted), false).await,
                 expected,
                 "{vote} {granted}"
             );
@@ -406,18 +408,18 @@ mod tests {
             (Vote::new_committed(9, 1), false, (Vote::new(9, NOBODY), false)),
             (far, false, (Vote::new(5 + TERMS_AHEAD_MAX, 3), false)),
         ] {
-            assert_eq!(told(&answered(vote, granted), true).await, expected, "{vote} {granted}");
+            assert_eq!(vote_outcome(&voting_peer(vote, granted), true).await, expected, "{vote} {granted}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_voter_that_keeps_claiming_later_terms_is_soon_ignored() {
-        let liar = answered(Vote::new(9, 3), false);
-        let mut ended = 0;
+        let liar = voting_peer(Vote::new(9, 3), false);
+        let mut accepted_claims = 0;
         for _ in 0..100 {
-            ended += u32::from(told(&liar, true).await.0 == Vote::new(9, 3));
+            accepted_claims += u32::from(vote_outcome(&liar, true).await.0 == Vote::new(9, 3));
         }
-        assert_eq!(ended, 10);
+        assert_eq!(accepted_claims, 10);
     }
 
     #[test]
@@ -432,7 +434,7 @@ mod tests {
             (Vote::new_committed(5, 3), Some(Vote::new(6, 2))),
             (Vote::new(5, 3), Some(Vote::new(6, 2))),
         ] {
-            let later = later(theirs, own, 2);
+            let later = deposing_vote(theirs, own, 2);
             assert_eq!(later, deposes, "{theirs}");
             // openraft stops on a "later" vote that is not later.
             assert!(later.is_none_or(|later| later > own), "{theirs}");
@@ -443,9 +445,9 @@ mod tests {
     async fn a_snapshot_receiver_that_keeps_naming_later_leaders_is_soon_ignored() {
         let (peer, own) = (peer(Reply::Taken), Vote::new_committed(5, 1));
         let later = Vote::new_committed(6, 3);
-        assert_eq!(peer.followed(own, own).unwrap(), own);
-        let believed = (0..100).filter(|_| peer.followed(later, own).is_ok()).count();
-        assert_eq!(believed, 10);
-        assert_eq!(peer.followed(own, own).unwrap(), own, "which needs no belief");
+        assert_eq!(peer.vote_to_follow(own, own).unwrap(), own);
+        let accepted = (0..100).filter(|_| peer.vote_to_follow(later, own).is_ok()).count();
+        assert_eq!(accepted, 10);
+        assert_eq!(peer.vote_to_follow(own, own).unwrap(), own, "which needs no belief");
     }
 }

@@ -1,4 +1,4 @@
-//! How far this node has accepted and applied the log, without asking the leader (docs/specs/release.md).
+//! Tracks how far this node has accepted and applied the log, without asking the leader (docs/specs/release.md).
 //!
 //! Before a node answers a request, it applies everything that it had accepted when the request arrived. So its answer
 //! covers every entry that it has acknowledged. Nodes acknowledge an entry before it can commit, so at least one node
@@ -15,12 +15,12 @@ use tokio::sync::Notify;
 use crate::limits::CUTS_MAX;
 use crate::sync::lock;
 
-/// What had been accepted at one moment. A caller waits until it is applied.
+/// The log position that had been accepted at one moment. A caller waits until it is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Highest index accepted then.
+    /// The highest accepted index when the sample was taken.
     pub accepted: u64,
-    /// How often the log had been truncated (cut) then.
+    /// The number of log truncations (cuts) when the sample was taken.
     cuts: u64,
 }
 
@@ -37,11 +37,11 @@ pub struct NotReached {
 /// An entry that is accepted but not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unapplied {
-    /// Its place in the log. It may still be truncated.
+    /// The entry's index in the log. The entry may still be truncated.
     pub index: u64,
-    /// Its kind.
+    /// The entry's kind.
     pub kind: u16,
-    /// Its payload.
+    /// The entry's payload.
     pub payload: Bytes,
 }
 
@@ -53,19 +53,20 @@ pub struct Progress {
     installing: AtomicBool,
     /// Number of marked states that are being described.
     describing: AtomicUsize,
-    /// Counts cuts; read before and after `accepted`, so that a sample never mixes two logs.
-    cuts_made: AtomicU64,
-    /// (number of the cut, first removed index), newest last.
+    /// The number of log truncations (cuts). It is read before and after `accepted`, so that a sample never mixes two
+    /// logs.
+    cut_count: AtomicU64,
+    /// The most recent truncations as (number of the cut, first removed index), newest last.
     cuts: Mutex<VecDeque<(u64, u64)>>,
-    /// Wakes all who wait, in the order in which they began: a `watch` wakes them in random order, and no run of the
-    /// simulation could be repeated.
+    /// Wakes all waiters, in the order in which they began to wait. A `watch` would wake them in random order, and no
+    /// run of the simulation could be repeated.
     changed: Notify,
 }
 
-/// Counts one description until it is dropped.
-pub(crate) struct Describing(Arc<Progress>);
+/// A guard that counts one marked state as being described, until it is dropped.
+pub(crate) struct DescribeGuard(Arc<Progress>);
 
-impl Drop for Describing {
+impl Drop for DescribeGuard {
     fn drop(&mut self) {
         self.0.describing.fetch_sub(1, Ordering::SeqCst);
     }
@@ -84,59 +85,60 @@ impl Progress {
             applied: AtomicU64::new(applied),
             installing: AtomicBool::new(false),
             describing: AtomicUsize::new(0),
-            cuts_made: AtomicU64::new(0),
+            cut_count: AtomicU64::new(0),
             cuts: Mutex::new(VecDeque::new()),
             changed: Notify::new(),
         }
     }
 
-    /// Highest index accepted into this node's log. Rises before the node acknowledges the entry.
+    /// Returns the highest index accepted into this node's log. It rises before the node acknowledges the entry.
     #[must_use]
     pub fn accepted(&self) -> u64 {
         self.accepted.load(Ordering::SeqCst)
     }
 
-    /// Highest index applied and visible to readers.
+    /// Returns the highest index that is applied and visible to readers.
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::SeqCst)
     }
 
-    /// Whether a snapshot is being installed. Meanwhile the state is incomplete, and no request may be answered.
+    /// Returns whether a snapshot is being installed. Meanwhile the state is incomplete, and no request may be
+    /// answered.
     #[must_use]
     pub fn installing(&self) -> bool {
         self.installing.load(Ordering::SeqCst)
     }
 
-    /// Whether a marked state is being described. New marks are skipped meanwhile.
+    /// Returns whether the state root of a marked state is being computed. New marks are skipped meanwhile.
     #[must_use]
     pub fn describing(&self) -> bool {
         self.describing.load(Ordering::SeqCst) > 0
     }
 
-    /// Counts a description as under way until the returned guard is dropped.
-    pub(crate) fn describe(self: &Arc<Self>) -> Describing {
+    /// Counts a marked state as being described until the returned guard is dropped.
+    pub(crate) fn describe(self: &Arc<Self>) -> DescribeGuard {
         self.describing.fetch_add(1, Ordering::SeqCst);
-        Describing(Arc::clone(self))
+        DescribeGuard(Arc::clone(self))
     }
 
-    /// What is accepted now, to wait until it is applied.
+    /// Returns the currently accepted log position, so that the caller can wait until it is applied.
     #[must_use]
     pub fn sample(&self) -> Sample {
         loop {
-            let cuts = self.cuts_made.load(Ordering::SeqCst);
+            let cuts = self.cut_count.load(Ordering::SeqCst);
             let accepted = self.accepted();
-            if self.cuts_made.load(Ordering::SeqCst) == cuts {
+            if self.cut_count.load(Ordering::SeqCst) == cuts {
                 return Sample { accepted, cuts };
             }
         }
     }
 
-    /// The index that must be applied to reach `sample`: its own, or a lower one if the log was truncated after it.
-    /// `None` if more cuts happened than are remembered.
+    /// Returns the index that must be applied to reach `sample`: its own, or a lower one if the log was truncated after
+    /// it was taken. Returns `None` if more cuts happened than are remembered.
     fn target(&self, sample: Sample) -> Option<u64> {
-        let made = self.cuts_made.load(Ordering::SeqCst);
-        if made == sample.cuts {
+        let current_cuts = self.cut_count.load(Ordering::SeqCst);
+        if current_cuts == sample.cuts {
             return Some(sample.accepted);
         }
         let cuts = lock(&self.cuts);
@@ -144,15 +146,15 @@ impl Progress {
         if oldest > sample.cuts.saturating_add(1) {
             return None;
         }
-        let since = cuts.iter().filter(|(number, _)| *number > sample.cuts);
+        let later_cuts = cuts.iter().filter(|(number, _)| *number > sample.cuts);
         Some(
-            since
+            later_cuts
                 .map(|(_, from)| from.saturating_sub(1))
                 .fold(sample.accepted, u64::min),
         )
     }
 
-    /// Whether everything in `sample` is applied, and no snapshot is being installed.
+    /// Returns whether everything in `sample` is applied, and no snapshot is being installed.
     #[must_use]
     pub fn reached(&self, sample: Sample) -> bool {
         !self.installing() && self.target(sample).is_some_and(|target| self.applied() >= target)
@@ -167,10 +169,10 @@ impl Progress {
         if symbolon_sabotage::Bug::StaleReads.on() {
             return Ok(self.applied());
         }
-        let waiting = self.until(|| self.reached(sample));
-        let within = tokio::time::timeout(timeout, waiting).await;
+        let waiting = self.wait_until(|| self.reached(sample));
+        let result = tokio::time::timeout(timeout, waiting).await;
         let applied = self.applied();
-        if within.is_ok() && self.reached(sample) {
+        if result.is_ok() && self.reached(sample) {
             return Ok(applied);
         }
         Err(NotReached {
@@ -184,19 +186,19 @@ impl Progress {
     /// # Errors
     /// [`NotReached`] after `timeout`.
     pub async fn wait_index(&self, index: u64, timeout: Duration) -> Result<u64, NotReached> {
-        let waiting = self.until(|| self.applied() >= index && !self.installing());
-        let within = tokio::time::timeout(timeout, waiting).await;
+        let waiting = self.wait_until(|| self.applied() >= index && !self.installing());
+        let result = tokio::time::timeout(timeout, waiting).await;
         let applied = self.applied();
-        if within.is_ok() && applied >= index {
+        if result.is_ok() && applied >= index {
             Ok(applied)
         } else {
             Err(NotReached { target: index, applied })
         }
     }
 
-    async fn until(&self, done: impl Fn() -> bool) {
+    async fn wait_until(&self, done: impl Fn() -> bool) {
         loop {
-            // Made before the check, so that no change is missed.
+            // Subscribe before checking, so that no change is missed.
             let changed = self.changed.notified();
             if done() {
                 return;
@@ -213,14 +215,14 @@ impl Progress {
     /// Records that the log is about to lose its entries from `from` on.
     pub(crate) fn cut(&self, from: u64) {
         let mut cuts = lock(&self.cuts);
-        let number = self.cuts_made.load(Ordering::SeqCst).saturating_add(1);
+        let number = self.cut_count.load(Ordering::SeqCst).saturating_add(1);
         cuts.push_back((number, from));
         if cuts.len() > CUTS_MAX {
             cuts.pop_front();
         }
         // In this order, a concurrent sample has either the old count, so that this cut lowers it, or both new values.
         self.accepted.fetch_min(from.saturating_sub(1), Ordering::SeqCst);
-        self.cuts_made.store(number, Ordering::SeqCst);
+        self.cut_count.store(number, Ordering::SeqCst);
         drop(cuts);
         self.changed.notify_waiters();
     }

@@ -21,8 +21,8 @@ use crate::settings::is_vital;
 use crate::snapshot::{SnapshotGuard, SnapshotRefused};
 use crate::storage::{Storage, Taking};
 use crate::sync::lock;
-use crate::tail::weight;
-use crate::takeover::Incoming;
+use crate::tail::memory_size;
+use crate::takeover::IncomingSnapshot;
 use crate::types::{Entry, EntryPayload, LogId, NOBODY, Raft, TypeConfig, Vote, log_id, term_of};
 
 /// The receiving side of one member.
@@ -39,50 +39,57 @@ pub(crate) struct Receiver {
     /// Kinds of entries that may use the store's reserve.
     pub(crate) vital: &'static [u16],
     /// The snapshot that is being received. There is at most one; a new offer replaces it.
-    pub(crate) incoming: tokio::sync::Mutex<Option<Incoming>>,
+    pub(crate) incoming: tokio::sync::Mutex<Option<IncomingSnapshot>>,
+    /// The reason why the last snapshot was rejected.
     pub(crate) last_refusal: Mutex<Option<SnapshotRefused>>,
     /// Limits how often each member may raise the term.
-    pub(crate) terms: Allowance,
-    /// The last vote of each member that was counted against `terms`.
-    pub(crate) paid: Mutex<BTreeMap<u64, Vote>>,
-    /// Limits the KiB of entries that each member may add to the disk's reserve.
-    pub(crate) reserve: Allowance,
-    /// Locked from the check of a frame until openraft has it, so that nothing is committed in between.
-    pub(crate) heard: tokio::sync::Mutex<LeaderProgress>,
+    pub(crate) term_raise_limit: Allowance,
+    /// The last vote of each member that was counted against `term_raise_limit`.
+    pub(crate) counted_votes: Mutex<BTreeMap<u64, Vote>>,
+    /// Limits the KiB of entries that each member may write to the disk's reserved space.
+    pub(crate) reserve_limit: Allowance,
+    /// The state derived from leaders' frames. It is locked from the check of a frame until openraft has the frame, so
+    /// that nothing is committed in between.
+    pub(crate) leader_progress: tokio::sync::Mutex<LeaderProgress>,
 }
 
-/// How often a member may raise the term. Each later term ends the current leader, and a receiver cannot tell whether
-/// the sender was elected, or stands for election because it hears no leader. Honest members seldom raise the term; a
-/// malicious one can end a leader once in ten seconds, but not all the time.
-pub(crate) fn terms() -> Allowance {
+/// Returns the rate limit on how often a member may raise the term. Each later term deposes the current leader, and a
+/// receiver cannot tell whether the sender was elected, or stands for election because it hears no leader. Honest
+/// members seldom raise the term; a malicious one can depose a leader once in ten seconds, but not all the time.
+pub(crate) fn term_raise_limit() -> Allowance {
     Allowance::new(10, Duration::from_secs(10))
 }
 
-/// The initial [`Receiver::reserve`].
-pub(crate) fn reserve() -> Allowance {
+/// Returns the initial [`Receiver::reserve_limit`].
+pub(crate) fn reserve_limit() -> Allowance {
     Allowance::new(VITAL_KIB_BURST, Duration::from_millis(VITAL_KIB_EVERY_MS))
 }
 
-/// How often, and how long each time, a frame waits for one that it has overtaken. After that, the other one is lost.
-const OVERTAKEN_POLLS: u32 = 50;
-const OVERTAKEN_POLL: Duration = Duration::from_millis(1);
+/// How many times a frame polls for an earlier frame that it has overtaken. After that, the earlier frame counts as
+/// lost.
+const REORDER_POLLS_MAX: u32 = 50;
+/// The interval between the polls of [`REORDER_POLLS_MAX`].
+const REORDER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What this member knows from the frames of leaders.
+/// The state of the log as this member knows it from the frames of leaders.
 #[derive(Default)]
 pub(crate) struct LeaderProgress {
     /// The end of the log after the newest entries, and the vote of the leader that sent them. Entries that follow this
     /// end cannot conflict with existing ones.
     end: Option<(Vote, LogId)>,
-    /// The last of those entries that is known to be on disk here; from the index `own_from` on, all are of that
-    /// leader's term. openraft believes any entry that a leader calls committed, and compares terms before indices: an
-    /// invented one would make it skip or change entries. So it is told of no commit beyond this entry.
-    kept: Option<LogId>,
-    own_from: u64,
-    /// Changes whenever entries may have been removed, so that the answer to an earlier frame does not affect `kept`.
-    turn: u64,
+    /// The last of the leader's entries that is known to be on disk here. From the index `leader_term_start` on, all entries are
+    /// of that leader's term. openraft believes any entry that a leader calls committed, and compares terms before
+    /// indices, so an invented entry would make it skip or change entries. Therefore no commit beyond this entry is
+    /// passed to openraft.
+    last_durable: Option<LogId>,
+    /// The first known index with an entry of the leader's own term, or `u64::MAX`.
+    leader_term_start: u64,
+    /// A counter that changes whenever entries may have been removed, so that the reply to an earlier frame does not
+    /// affect `last_durable`.
+    generation: u64,
     /// The furthest entry that a leader has sent, and that leader's vote. A leader that then sends a different entry
-    /// for an earlier place is not honest; openraft would truncate its log, and debug builds would stop.
-    given: Option<(Vote, LogId)>,
+    /// for an earlier index is not honest; openraft would truncate its log, and debug builds would stop.
+    furthest_sent: Option<(Vote, LogId)>,
     /// The last leader that contradicted committed entries, or itself. Its frames are refused: even its heartbeats
     /// would keep the others from electing an honest leader.
     contradicted: Option<Vote>,
@@ -92,31 +99,32 @@ impl LeaderProgress {
     /// Starts again with another `end`, because frames come from another leader or repeat earlier entries.
     pub(crate) fn begin(&mut self, end: Option<(Vote, LogId)>) {
         self.end = end;
-        self.kept = None;
-        self.own_from = u64::MAX;
-        self.turn += 1;
+        self.last_durable = None;
+        self.leader_term_start = u64::MAX;
+        self.generation += 1;
     }
 
-    /// Whether a frame of `vote`'s leader certainly removes nothing: it follows the last entry, or only names one.
-    fn goes_on(&self, vote: &Vote, previous: Option<LogId>, bare: bool) -> bool {
-        let Some((_, end)) = self.end.filter(|(of, _)| of == vote) else {
+    /// Returns whether a frame from the leader of `vote` certainly removes nothing, because it follows the last entry,
+    /// or has no entries and only refers to an existing one.
+    fn extends_log(&self, vote: &Vote, previous: Option<LogId>, has_no_entries: bool) -> bool {
+        let Some((_, end)) = self.end.filter(|(leader_vote, _)| leader_vote == vote) else {
             return false;
         };
-        let named = |id: LogId| term_of(&id) == vote.leader_id.term && (self.own_from..=end.index).contains(&id.index);
-        previous == Some(end) || bare && previous.is_none_or(named)
+        let is_existing_entry = |id: LogId| term_of(&id) == vote.leader_id.term && (self.leader_term_start..=end.index).contains(&id.index);
+        previous == Some(end) || has_no_entries && previous.is_none_or(is_existing_entry)
     }
 
-    /// The furthest entry that the leader of `vote` has sent.
-    pub(crate) fn given(&self, vote: &Vote) -> Option<LogId> {
-        self.given.filter(|(of, _)| of == vote).map(|(_, id)| id)
+    /// Returns the furthest entry that the leader of `vote` has sent.
+    pub(crate) fn furthest_sent(&self, vote: &Vote) -> Option<LogId> {
+        self.furthest_sent.filter(|(leader_vote, _)| leader_vote == vote).map(|(_, id)| id)
     }
 
-    /// What openraft is told to be committed if the leader claims `claimed`.
+    /// Returns the commit position to pass to openraft if the leader claims `claimed`.
     fn committed(&self, vote: &Vote, claimed: Option<LogId>) -> Option<LogId> {
-        let (claimed, kept) = (claimed?, self.kept?);
-        if claimed.index >= kept.index {
-            Some(kept)
-        } else if claimed.index >= self.own_from {
+        let (claimed, last_durable) = (claimed?, self.last_durable?);
+        if claimed.index >= last_durable.index {
+            Some(last_durable)
+        } else if claimed.index >= self.leader_term_start {
             Some(log_id(vote.leader_id.term, claimed.index))
         } else {
             None
@@ -139,12 +147,12 @@ impl Receiver {
 
     async fn handle(&self, from: u64, request: Request, own: Vote) -> Result<Reply, Refusal> {
         let term = own.leader_id.term;
-        if let Some(vote) = request.vote().filter(|vote| nearest(**vote, term) != **vote) {
-            return Err(self.come_closer(from, nearest(*vote, term)).await);
+        if let Some(vote) = request.vote().filter(|vote| clamp_term(**vote, term) != **vote) {
+            return Err(self.step_towards_term(from, clamp_term(*vote, term)).await);
         }
-        let bars = self.gate.bars().ok_or(Refusal::NotAdmitted)?;
-        if let Some(vote) = request.supplants(&own)
-            && !self.may_supplant(from, *vote)
+        let floor = self.gate.bars().ok_or(Refusal::NotAdmitted)?;
+        if let Some(vote) = request.superseding_vote(&own)
+            && !self.may_replace_vote(from, *vote)
         {
             tracing::warn!(from, "a member has raised the term too often of late");
             return Err(Refusal::TooManyTerms);
@@ -158,7 +166,7 @@ impl Receiver {
             } => {
                 check_append(from, &vote, previous, &entries)?;
                 check_members(&self.voters, &entries)?;
-                self.make_room(from, &entries)?;
+                self.check_disk_space(from, &entries)?;
                 let append = AppendEntriesRequest {
                     vote,
                     prev_log_id: previous,
@@ -174,10 +182,10 @@ impl Receiver {
             }
             Request::Vote(ballot) => {
                 let rpc = check_ballot(from, ballot)?;
-                if barred(&rpc, bars) {
-                    return self.deny(bars).await;
+                if is_below_floor(&rpc, floor) {
+                    return self.deny(floor).await;
                 }
-                self.check_last(&rpc).await?;
+                self.check_last_entry(&rpc).await?;
                 let response = self.raft.vote(rpc).await.map_err(|_| Refusal::Stopped)?;
                 Ok(Reply::Vote {
                     vote: response.vote,
@@ -187,10 +195,10 @@ impl Receiver {
             }
             Request::PreVote(ballot) => {
                 let rpc = check_ballot(from, ballot)?;
-                if barred(&rpc, bars) {
-                    return self.deny(bars).await;
+                if is_below_floor(&rpc, floor) {
+                    return self.deny(floor).await;
                 }
-                self.check_last(&rpc).await?;
+                self.check_last_entry(&rpc).await?;
                 let response = self.raft.pre_vote(rpc).await.map_err(|_| Refusal::Stopped)?;
                 Ok(Reply::Vote {
                     vote: response.vote,
@@ -213,7 +221,7 @@ impl Receiver {
         }
     }
 
-    /// Passes entries to openraft. openraft assumes that an entry for a committed place is the committed one, and debug
+    /// Passes entries to openraft. openraft assumes that an entry for a committed index is the committed one, and debug
     /// builds stop if it cannot be.
     async fn append(
         &self,
@@ -221,61 +229,61 @@ impl Receiver {
         own: Vote,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refusal> {
         let (vote, last) = (rpc.vote, rpc.entries.last().map(|entry| entry.log_id));
-        self.in_turn(&vote, rpc.prev_log_id).await;
-        let mut heard = self.heard.lock().await;
-        if heard.contradicted == Some(vote) {
+        self.wait_for_earlier_frames(&vote, rpc.prev_log_id).await;
+        let mut leader_progress = self.leader_progress.lock().await;
+        if leader_progress.contradicted == Some(vote) {
             return Err(Refusal::Contradicts);
         }
-        let follows = if heard.goes_on(&vote, rpc.prev_log_id, last.is_none()) {
-            heard.end = last.map(|id| (vote, id)).or(heard.end);
-            heard.given.is_some() && heard.given == rpc.prev_log_id.map(|id| (vote, id))
+        let follows = if leader_progress.extends_log(&vote, rpc.prev_log_id, last.is_none()) {
+            leader_progress.end = last.map(|id| (vote, id)).or(leader_progress.end);
+            leader_progress.furthest_sent.is_some() && leader_progress.furthest_sent == rpc.prev_log_id.map(|id| (vote, id))
         } else {
-            let mut compared = self.compare(&rpc, &mut heard).await?;
-            if let Some(held) = outvoted(vote, [compared.vote, own]) {
+            let mut comparison = self.compare(&rpc, &mut leader_progress).await?;
+            if let Some(held) = blocking_vote(vote, [comparison.vote, own]) {
                 return Ok(AppendEntriesResponse::HigherVote(held));
             }
-            if vote > compared.vote {
+            if vote > comparison.vote {
                 // This member may lead, and may commit entries until it hears of the later leader.
-                let told = self.raft.append_entries(AppendEntriesRequest {
+                let heartbeat = self.raft.append_entries(AppendEntriesRequest {
                     vote,
                     prev_log_id: None,
                     entries: Vec::new(),
                     leader_commit: None,
                 });
-                told.await.map_err(|_| Refusal::Stopped)?;
-                compared = self.compare(&rpc, &mut heard).await?;
+                heartbeat.await.map_err(|_| Refusal::Stopped)?;
+                comparison = self.compare(&rpc, &mut leader_progress).await?;
             }
-            let reaches = last.filter(|id| compared.last.is_none_or(|own| own.index <= id.index));
-            let stays = rpc
+            let new_end = last.filter(|id| comparison.last.is_none_or(|own| own.index <= id.index));
+            let unchanged_end = rpc
                 .prev_log_id
-                .filter(|id| last.is_none() && compared.last == Some(*id));
-            if last.is_some() || !compared.has_previous || heard.end.is_none_or(|(of, _)| of != vote) {
-                heard.begin(reaches.or(stays).map(|id| (vote, id)));
+                .filter(|id| last.is_none() && comparison.last == Some(*id));
+            if last.is_some() || !comparison.has_previous || leader_progress.end.is_none_or(|(leader_vote, _)| leader_vote != vote) {
+                leader_progress.begin(new_end.or(unchanged_end).map(|id| (vote, id)));
             }
-            compared.has_previous
+            comparison.has_previous
         };
         if let Some(reached) = last.or(rpc.prev_log_id).filter(|_| follows) {
-            heard.given = Some((vote, heard.given(&vote).map_or(reached, |before| before.max(reached))));
+            leader_progress.furthest_sent = Some((vote, leader_progress.furthest_sent(&vote).map_or(reached, |before| before.max(reached))));
         }
-        let mut of_its_term = rpc.entries.iter().map(|entry| entry.log_id);
-        if let Some(first) = of_its_term.find(|id| term_of(id) == vote.leader_id.term) {
-            heard.own_from = heard.own_from.min(first.index);
+        let mut log_ids = rpc.entries.iter().map(|entry| entry.log_id);
+        if let Some(first) = log_ids.find(|id| term_of(id) == vote.leader_id.term) {
+            leader_progress.leader_term_start = leader_progress.leader_term_start.min(first.index);
         }
-        rpc.leader_commit = heard.committed(&vote, rpc.leader_commit);
-        let (reached, turn) = (last.or(rpc.prev_log_id), heard.turn);
+        rpc.leader_commit = leader_progress.committed(&vote, rpc.leader_commit);
+        let (reached, generation) = (last.or(rpc.prev_log_id), leader_progress.generation);
         let mut response = pin!(self.raft.append_entries(rpc));
         // One poll puts it into openraft's queue, which has room for all frames that members may have in flight.
-        let at_once = futures::poll!(response.as_mut());
-        drop(heard);
-        let response = match at_once {
+        let first_poll = futures::poll!(response.as_mut());
+        drop(leader_progress);
+        let response = match first_poll {
             Poll::Ready(response) => response,
             Poll::Pending => response.await,
         };
         let response = response.map_err(|_| Refusal::Stopped)?;
         if matches!(response, AppendEntriesResponse::Success) {
-            let mut heard = self.heard.lock().await;
-            if heard.turn == turn && heard.end.is_some() {
-                heard.kept = heard.kept.max(reached);
+            let mut leader_progress = self.leader_progress.lock().await;
+            if leader_progress.generation == generation && leader_progress.end.is_some() {
+                leader_progress.last_durable = leader_progress.last_durable.max(reached);
             }
         }
         Ok(response)
@@ -283,42 +291,42 @@ impl Receiver {
 
     /// Waits for earlier frames of the same leader that this one has overtaken; without them, entries would seem to be
     /// missing. Frames can overtake each other because a leader sends some before earlier ones are answered.
-    async fn in_turn(&self, vote: &Vote, previous: Option<LogId>) {
-        for _ in 0..OVERTAKEN_POLLS {
-            let early = match (self.heard.lock().await.end, previous) {
-                (Some((of, end)), Some(previous)) => of == *vote && previous.index > end.index,
+    async fn wait_for_earlier_frames(&self, vote: &Vote, previous: Option<LogId>) {
+        for _ in 0..REORDER_POLLS_MAX {
+            let early = match (self.leader_progress.lock().await.end, previous) {
+                (Some((leader_vote, end)), Some(previous)) => leader_vote == *vote && previous.index > end.index,
                 _ => false,
             };
             if !early {
                 return;
             }
-            tokio::time::sleep(OVERTAKEN_POLL).await;
+            tokio::time::sleep(REORDER_POLL_INTERVAL).await;
         }
     }
 
     /// Answers a member whose term is too high to come from elections. This member does not adopt that term. But a
     /// malicious member may have led the sender there in steps, and then the others have to follow: so this member
     /// moves as far towards it as one step can go.
-    async fn come_closer(&self, from: u64, nearer: Vote) -> Refusal {
-        if !self.may_raise(from) {
+    async fn step_towards_term(&self, from: u64, clamped: Vote) -> Refusal {
+        if !self.may_raise_term(from) {
             return Refusal::TooManyTerms;
         }
         tracing::warn!(from, "a member claims a term that no elections lead to");
-        match enter_term(&self.raft, nearer.leader_id.term).await {
+        match enter_term(&self.raft, clamped.leader_id.term).await {
             Ok(_) => Refusal::Inconsistent,
             Err(stopped) => stopped,
         }
     }
 
-    /// If the disk is full, accepts only entries that help to free room, and no more than an honest leader sends.
-    fn make_room(&self, from: u64, entries: &[Entry]) -> Result<(), Refusal> {
+    /// If the disk is full, accepts only entries that help to free space, and no more than an honest leader sends.
+    fn check_disk_space(&self, from: u64, entries: &[Entry]) -> Result<(), Refusal> {
         if entries.is_empty() || self.store.writable(Taking::Replicated).is_ok() {
             return Ok(());
         }
-        let bytes: usize = entries.iter().map(weight).sum();
-        let may =
-            entries.iter().all(|entry| self.is_vital(entry)) && self.reserve.take_many(from, bytes.div_ceil(1024));
-        may.then_some(()).ok_or(Refusal::NoRoom)
+        let bytes: usize = entries.iter().map(memory_size).sum();
+        let accepted =
+            entries.iter().all(|entry| self.is_vital(entry)) && self.reserve_limit.take_many(from, bytes.div_ceil(1024));
+        accepted.then_some(()).ok_or(Refusal::NoRoom)
     }
 
     fn is_vital(&self, entry: &Entry) -> bool {
@@ -328,22 +336,23 @@ impl Receiver {
         }
     }
 
-    /// Counts each vote only once: until it is on disk here, each of its frames seems to replace the current vote.
-    fn may_supplant(&self, from: u64, vote: Vote) -> bool {
-        let mut paid = lock(&self.paid);
-        let may = paid.get(&from) == Some(&vote) || self.may_raise(from);
-        if may {
-            paid.insert(from, vote);
+    /// Returns whether the rate limit lets `from` replace this member's vote with `vote`. Each vote is counted only
+    /// once, because until it is on disk here, each of its frames seems to replace the current vote.
+    fn may_replace_vote(&self, from: u64, vote: Vote) -> bool {
+        let mut counted_votes = lock(&self.counted_votes);
+        let allowed = counted_votes.get(&from) == Some(&vote) || self.may_raise_term(from);
+        if allowed {
+            counted_votes.insert(from, vote);
         }
-        may
+        allowed
     }
 
-    fn may_raise(&self, from: u64) -> bool {
+    fn may_raise_term(&self, from: u64) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::TermsWithoutEnd.on() {
             return true;
         }
-        self.terms.take(from)
+        self.term_raise_limit.take(from)
     }
 
     /// Refuses a frame that contradicts a committed entry here, or an earlier entry of the same leader. Late frames of
@@ -351,41 +360,41 @@ impl Receiver {
     async fn compare(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
-        heard: &mut LeaderProgress,
-    ) -> Result<Compared, Refusal> {
+        leader_progress: &mut LeaderProgress,
+    ) -> Result<LogComparison, Refusal> {
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
-        let entries = rpc.entries.iter().map(|one| one.log_id);
+        let entries = rpc.entries.iter().map(|entry| entry.log_id);
         let claimed: Vec<LogId> = previous.into_iter().chain(entries).chain(rpc.leader_commit).collect();
-        let given = heard.given(&vote);
-        let compared = self.raft.with_raft_state(move |state| {
+        let furthest_sent = leader_progress.furthest_sent(&vote);
+        let comparison = self.raft.with_raft_state(move |state| {
             let committed = state.local_committed().copied();
-            let fixed = || committed.into_iter().chain(given);
+            let fixed = || committed.into_iter().chain(furthest_sent);
             let contradicts = || contradicted(&claimed, fixed(), |index| state.log_ids.get(index));
-            let has = |id: LogId| {
+            let has_entry = |id: LogId| {
                 committed.is_some_and(|end| id.index <= end.index) || state.log_ids.get(id.index) == Some(id)
             };
-            Compared {
+            LogComparison {
                 vote: *state.vote_ref(),
                 contradicts: vote >= *state.vote_ref() && contradicts(),
-                has_previous: previous.is_none_or(has),
+                has_previous: previous.is_none_or(has_entry),
                 last: state.log_ids.last().copied(),
             }
         });
-        let compared = compared.await.map_err(|_| Refusal::Stopped)?;
-        if compared.contradicts {
+        let comparison = comparison.await.map_err(|_| Refusal::Stopped)?;
+        if comparison.contradicts {
             tracing::warn!(
                 from = vote.leader_id.voted_for,
                 "a leader contradicts entries that are committed here, or its own"
             );
-            heard.contradicted = Some(vote);
+            leader_progress.contradicted = Some(vote);
             return Err(Refusal::Contradicts);
         }
-        Ok(compared)
+        Ok(comparison)
     }
 
     /// Refuses a candidate whose last entry contradicts committed ones. It may have entries of a later term from a
     /// false leader, and would win against members that have everything committed.
-    async fn check_last(&self, ballot: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
+    async fn check_last_entry(&self, ballot: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
         let claimed = Vec::from_iter(ballot.last_log_id);
         let contradicts = self.raft.with_raft_state(move |state| {
             let committed = state.local_committed().copied();
@@ -399,11 +408,11 @@ impl Receiver {
 
     /// Denies the vote, and sends what the candidate needs to succeed later: the term, which openraft adopts, and the
     /// log position to reach.
-    async fn deny(&self, bars: Standpoint) -> Result<Reply, Refusal> {
+    async fn deny(&self, floor: Standpoint) -> Result<Reply, Refusal> {
         Ok(Reply::Vote {
             vote: self.vote().await?,
             granted: false,
-            last: bars.last_id(),
+            last: floor.last_id(),
         })
     }
 
@@ -414,32 +423,32 @@ impl Receiver {
             .map_err(|_| Refusal::Stopped)
     }
 
-    /// This member's index.
+    /// Returns this member's index.
     pub(crate) fn node(&self) -> u64 {
         self.node
     }
 }
 
-/// A leader's frame compared with this member's log.
-struct Compared {
+/// The result of comparing a leader's frame with this member's log.
+struct LogComparison {
     /// This member's current vote.
     vote: Vote,
     contradicts: bool,
-    /// Whether this member has the entry before those of the frame.
+    /// Whether this member has the entry that precedes the frame's entries.
     has_previous: bool,
     /// This member's last entry.
     last: Option<LogId>,
 }
 
-/// Whether a candidate must be denied because of its term or its log: this member may have made another promise before
-/// it booted.
-fn barred(ballot: &VoteRequest<TypeConfig>, bars: Standpoint) -> bool {
-    ballot.vote.leader_id.term <= bars.term && bars.term > 0 || ballot.last_log_id < bars.last_id()
+/// Returns whether a candidate must be denied because of its term or its log: this member may have made another promise
+/// before it booted.
+fn is_below_floor(ballot: &VoteRequest<TypeConfig>, floor: Standpoint) -> bool {
+    ballot.vote.leader_id.term <= floor.term && floor.term > 0 || ballot.last_log_id < floor.last_id()
 }
 
-/// The part of another member's `vote` that a member in `term` accepts: all of it, or the furthest credible term if the
-/// vote's term is too high to come from elections.
-pub(crate) fn nearest(vote: Vote, term: u64) -> Vote {
+/// Returns the part of another member's `vote` that a member in `term` accepts: all of it, or the furthest credible
+/// term if the vote's term is too high to come from elections.
+pub(crate) fn clamp_term(vote: Vote, term: u64) -> Vote {
     let furthest = term.saturating_add(TERMS_AHEAD_MAX);
     #[cfg(feature = "sabotage")]
     if vote.leader_id.term > furthest && symbolon_sabotage::Bug::FarTermsRefused.on() {
@@ -452,7 +461,8 @@ pub(crate) fn nearest(vote: Vote, term: u64) -> Vote {
     }
 }
 
-/// Moves a member to a later term without a vote for any candidate. `false` if it has reached that term already.
+/// Moves a member to a later term without a vote for any candidate. Returns `false` if it has reached that term
+/// already.
 pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> {
     let last = raft.with_raft_state(|state| state.log_ids.last().copied());
     let vote = Vote::new(term, NOBODY);
@@ -468,13 +478,14 @@ pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> 
         // Otherwise it would be refused while a leader's lease holds.
         leadership_transfer: true,
     };
-    let taken = raft.vote(vote).await.map_err(|_| Refusal::Stopped)?;
-    Ok(taken.vote_granted)
+    let response = raft.vote(vote).await.map_err(|_| Refusal::Stopped)?;
+    Ok(response.vote_granted)
 }
 
-/// The vote, of those that a member holds, that keeps it from following the leader of `vote`. Such a leader's frames
-/// say nothing about the log. After a restart openraft forgets that its member led; the vote on disk shows it.
-fn outvoted(vote: Vote, held: [Vote; 2]) -> Option<Vote> {
+/// Returns the vote in `held` that keeps a member from following the leader of `vote`, if any. Such a leader's frames
+/// say nothing about the log. After a restart openraft forgets that its member was the leader; the vote on disk shows
+/// it.
+fn blocking_vote(vote: Vote, held: [Vote; 2]) -> Option<Vote> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::StaleFramesCount.on() {
         return None;
@@ -483,20 +494,20 @@ fn outvoted(vote: Vote, held: [Vote; 2]) -> Option<Vote> {
         .find(|held| vote.partial_cmp(held).is_none_or(Ordering::is_lt))
 }
 
-/// Whether one of the `claimed` entries differs from the member's `own`, up to one of the `fixed` ones.
+/// Returns whether one of the `claimed` entries differs from the member's `own`, up to one of the `fixed` entries.
 fn contradicted(claimed: &[LogId], fixed: impl IntoIterator<Item = LogId>, own: impl Fn(u64) -> Option<LogId>) -> bool {
     // Of purged entries only the order is known: terms never decrease.
-    let other = |id: &LogId, fixed: LogId| *id > fixed || own(id.index).is_some_and(|own| own != *id);
+    let differs = |id: &LogId, fixed: LogId| *id > fixed || own(id.index).is_some_and(|own| own != *id);
     fixed.into_iter().any(|fixed| {
         let mut below = claimed.iter().filter(|id| id.index <= fixed.index);
-        below.any(|id| other(id, fixed))
+        below.any(|id| differs(id, fixed))
     })
 }
 
 /// Checks that a leader uses its own vote, granted by a quorum.
 pub(crate) fn check_leader(from: u64, vote: &Vote) -> Result<(), Refusal> {
-    let own = vote.is_committed() && vote.leader_id.voted_for == from && vote.leader_id.term > 0;
-    if own { Ok(()) } else { Err(Refusal::Inconsistent) }
+    let is_valid = vote.is_committed() && vote.leader_id.voted_for == from && vote.leader_id.term > 0;
+    if is_valid { Ok(()) } else { Err(Refusal::Inconsistent) }
 }
 
 /// Checks that entries follow their predecessor without gaps, in terms that never fall and never exceed the leader's.
@@ -527,8 +538,8 @@ fn check_append(from: u64, vote: &Vote, previous: Option<LogId>, entries: &[Entr
 fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusal> {
     let allowed = |entry: &Entry| match &entry.payload {
         EntryPayload::Membership(membership) => {
-            let one = membership.get_joint_config().as_slice();
-            one == std::slice::from_ref(voters) && membership.learner_ids().next().is_none()
+            let configs = membership.get_joint_config().as_slice();
+            configs == std::slice::from_ref(voters) && membership.learner_ids().next().is_none()
         }
         EntryPayload::Blank | EntryPayload::Normal(_) => true,
     };
@@ -546,14 +557,14 @@ fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusa
 /// Checks that a candidate asks for a vote for itself, and does not claim to be elected.
 fn check_ballot(from: u64, ballot: Ballot) -> Result<VoteRequest<TypeConfig>, Refusal> {
     let Ballot { vote, last } = ballot;
-    let own = !vote.is_committed() && vote.leader_id.voted_for == from;
-    if !own || last.is_some_and(|id| term_of(&id) > vote.leader_id.term) {
+    let is_valid = !vote.is_committed() && vote.leader_id.voted_for == from;
+    if !is_valid || last.is_some_and(|id| term_of(&id) > vote.leader_id.term) {
         return Err(Refusal::Inconsistent);
     }
     Ok(VoteRequest {
         vote,
         last_log_id: last,
-        // Leaders never transfer leadership. A member that claims one could end a leader that others follow.
+        // Leaders never transfer leadership. A member that claims a transfer could depose a leader that others follow.
         leadership_transfer: false,
     })
 }
@@ -614,21 +625,21 @@ mod tests {
     #[test]
     fn a_membership_other_than_the_rosters_is_refused() {
         let voters = BTreeSet::from([1, 2, 3]);
-        let logged = |configs: Vec<BTreeSet<u64>>, nodes: &[u64]| {
+        let membership_entry = |configs: Vec<BTreeSet<u64>>, nodes: &[u64]| {
             let membership = Membership::new_with_defaults(configs, nodes.iter().copied());
             [Entry {
                 log_id: log_id(1, 0),
                 payload: EntryPayload::Membership(membership),
             }]
         };
-        let same = logged(vec![voters.clone()], &[]);
+        let same = membership_entry(vec![voters.clone()], &[]);
         assert_eq!(check_members(&voters, &same), Ok(()));
         assert_eq!(check_members(&voters, &blanks(&[(1, 1)])), Ok(()));
         let alone = BTreeSet::from([3]);
         for other in [
-            logged(vec![alone.clone()], &[]),
-            logged(vec![voters.clone(), alone], &[]),
-            logged(vec![voters.clone()], &[4]),
+            membership_entry(vec![alone.clone()], &[]),
+            membership_entry(vec![voters.clone(), alone], &[]),
+            membership_entry(vec![voters.clone()], &[4]),
         ] {
             assert_eq!(check_members(&voters, &other), Err(Refusal::Inconsistent), "{other:?}");
         }
@@ -660,10 +671,10 @@ mod tests {
         for other in [log_id(1, 4), log_id(3, 5), log_id(5, 6), log_id(5, 2)] {
             assert!(contradicted(&[other], committed, own), "{other}");
         }
-        let given = committed.into_iter().chain([log_id(9, 20)]);
+        let furthest_sent = committed.into_iter().chain([log_id(9, 20)]);
         let purged = |index| own(index).filter(|id| id.index > 6);
         assert!(
-            contradicted(&[log_id(6, 3)], given, purged),
+            contradicted(&[log_id(6, 3)], furthest_sent, purged),
             "an order that is known stays so"
         );
         assert!(!contradicted(&[log_id(1, 4)], None, own), "nothing is committed");
@@ -671,7 +682,7 @@ mod tests {
 
     #[test]
     fn a_term_that_elections_can_reach_is_believed() {
-        let reached = |term, own| nearest(Vote::new_committed(term, 1), own);
+        let reached = |term, own| clamp_term(Vote::new_committed(term, 1), own);
         let furthest = 9 + TERMS_AHEAD_MAX;
         assert_eq!(reached(3, 9), Vote::new_committed(3, 1));
         assert_eq!(reached(furthest, 9), Vote::new_committed(furthest, 1));

@@ -1,4 +1,4 @@
-//! What an application may read and write while it applies an entry.
+//! The records that an application may read and write while it applies an entry.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,26 +19,27 @@ pub type Record = (Vec<u8>, Bytes);
 /// Record keys (kind ‖ parent id ‖ id) are stored in the clear, values encrypted. Names are secret on disk, so they
 /// have an index of their own. It is stored differently on each node but reads the same everywhere.
 pub trait View: Send + Sync {
-    /// The record under `key`.
+    /// Returns the record under `key`.
     ///
     /// # Errors
     /// [`StoreFault`] if the store cannot be read or the record fails authentication.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Records whose keys begin with `prefix`, ascending, strictly after `after` if given, at most `limit`.
+    /// Returns at most `limit` records whose keys begin with `prefix`, in ascending order, strictly after `after` if
+    /// given.
     ///
     /// # Errors
     /// As [`View::get`].
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Record>, StoreFault>;
 
-    /// The value stored under `name` in `parent`.
+    /// Returns the value stored under `name` in `parent`.
     ///
     /// # Errors
     /// As [`View::get`].
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Names in `parent` with their values, ascending by name, strictly after `after` if given, at most `limit`.
-    /// Reads all names of the parent, because the disk orders them by keyed hash.
+    /// Returns at most `limit` names in `parent` with their values, ascending by name, strictly after `after` if given.
+    /// This reads all names of the parent, because the disk orders them by keyed hash.
     ///
     /// # Errors
     /// As [`View::get`].
@@ -67,10 +68,10 @@ pub trait RecordsMut: View {
     fn name_delete(&mut self, kind: u8, parent: &[u8], name: &[u8]);
 }
 
-/// One name of the index, in the clear. Orders by kind, parent, name.
+/// A key of the name index, in plaintext. Keys are ordered by kind, parent and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameKey {
-    /// Which index.
+    /// The kind of index that the name belongs to.
     pub kind: u8,
     /// The parent within which the name is unique.
     pub parent: Vec<u8>,
@@ -78,20 +79,21 @@ pub struct NameKey {
     pub name: Vec<u8>,
 }
 
-/// The writes of a batch; `None` removes.
+/// The writes of a batch. A value of `None` is a deletion.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// By record key.
+    /// The changed records, by record key.
     pub records: BTreeMap<Vec<u8>, Option<Bytes>>,
-    /// By name.
+    /// The changed entries of the name index.
     pub names: BTreeMap<NameKey, Option<Bytes>>,
 }
 
-/// A view with changes on top of it. Records that were read stay cached, also for later batches.
+/// A view with changes on top of it. Records that were read stay cached, even for later batches.
 pub(crate) struct Overlay<'a> {
     base: &'a dyn View,
-    known: Mutex<RecordCache>,
+    cache: Mutex<RecordCache>,
     changes: Changes,
+    /// The error for the first key, name or record that exceeded its size limit.
     oversized: Option<StoreFault>,
 }
 
@@ -104,17 +106,17 @@ impl std::fmt::Debug for Overlay<'_> {
 }
 
 impl<'a> Overlay<'a> {
-    /// An overlay without changes; `known` holds cached records of `base`.
-    pub(crate) fn over(base: &'a dyn View, known: RecordCache) -> Self {
+    /// Creates an overlay without changes. `cache` holds cached records of `base`.
+    pub(crate) fn over(base: &'a dyn View, cache: RecordCache) -> Self {
         Self {
             base,
-            known: Mutex::new(known),
+            cache: Mutex::new(cache),
             changes: Changes::default(),
             oversized: None,
         }
     }
 
-    /// The changes, and the cache that is valid once they are in the store.
+    /// Returns the changes, and the cache that is valid once they are in the store.
     ///
     /// # Errors
     /// [`StoreFault::TooLarge`] if a key, name or record exceeded its limit.
@@ -122,14 +124,14 @@ impl<'a> Overlay<'a> {
         if let Some(fault) = self.oversized {
             return Err(fault);
         }
-        let mut known = self.known.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.into_inner().unwrap_or_else(PoisonError::into_inner);
         for (key, value) in &self.changes.records {
-            known.put(key.clone(), value.clone());
+            cache.put(key.clone(), value.clone());
         }
-        Ok((self.changes, known))
+        Ok((self.changes, cache))
     }
 
-    fn bound(&mut self, what: &'static str, bytes: usize, bytes_max: usize) {
+    fn check_size(&mut self, what: &'static str, bytes: usize, bytes_max: usize) {
         if bytes > bytes_max && self.oversized.is_none() {
             self.oversized = Some(StoreFault::TooLarge { what, bytes, bytes_max });
         }
@@ -141,13 +143,13 @@ impl View for Overlay<'_> {
         match self.changes.records.get(key) {
             Some(changed) => Ok(changed.clone()),
             None => {
-                let mut known = lock(&self.known);
-                if let Some(known) = known.get(key) {
-                    return Ok(known);
+                let mut cache = lock(&self.cache);
+                if let Some(cached) = cache.get(key) {
+                    return Ok(cached);
                 }
-                let found = self.base.get(key)?;
-                known.put(key.to_vec(), found.clone());
-                Ok(found)
+                let record = self.base.get(key)?;
+                cache.put(key.to_vec(), record.clone());
+                Ok(record)
             }
         }
     }
@@ -166,13 +168,13 @@ impl View for Overlay<'_> {
             .collect();
         // Each change hides at most one record of the base, so this many suffice to fill the limit.
         let base = self.base.scan(prefix, after, limit.saturating_add(changed.len()))?;
-        let kept = base
+        let unchanged = base
             .into_iter()
             .filter(|(key, _)| !changed.contains_key(key.as_slice()));
         let added = changed
             .iter()
             .filter_map(|(key, value)| Some((key.to_vec(), (*value).clone()?)));
-        let mut merged: Vec<Record> = kept.chain(added).collect();
+        let mut merged: Vec<Record> = unchanged.chain(added).collect();
         merged.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         merged.truncate(limit);
         Ok(merged)
@@ -213,13 +215,13 @@ impl View for Overlay<'_> {
         let base = self
             .base
             .names(kind, parent, after, limit.saturating_add(changed.len()))?;
-        let kept = base
+        let unchanged = base
             .into_iter()
             .filter(|(name, _)| !changed.contains_key(name.as_slice()));
         let added = changed
             .iter()
             .filter_map(|(name, value)| Some((name.to_vec(), (*value).clone()?)));
-        let mut merged: Vec<(Vec<u8>, Bytes)> = kept.chain(added).collect();
+        let mut merged: Vec<(Vec<u8>, Bytes)> = unchanged.chain(added).collect();
         merged.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         merged.truncate(limit);
         Ok(merged)
@@ -228,8 +230,8 @@ impl View for Overlay<'_> {
 
 impl RecordsMut for Overlay<'_> {
     fn put(&mut self, key: Vec<u8>, value: Bytes) {
-        self.bound("record key", key.len(), RECORD_KEY_BYTES_MAX);
-        self.bound("record", value.len(), RECORD_BYTES_MAX);
+        self.check_size("record key", key.len(), RECORD_KEY_BYTES_MAX);
+        self.check_size("record", value.len(), RECORD_BYTES_MAX);
         self.changes.records.insert(key, Some(value));
     }
 
@@ -238,8 +240,8 @@ impl RecordsMut for Overlay<'_> {
     }
 
     fn name_put(&mut self, kind: u8, parent: &[u8], name: &[u8], value: Bytes) {
-        self.bound("name", name.len(), NAME_BYTES_MAX);
-        self.bound("named value", value.len(), RECORD_BYTES_MAX);
+        self.check_size("name", name.len(), NAME_BYTES_MAX);
+        self.check_size("named value", value.len(), RECORD_BYTES_MAX);
         self.changes.names.insert(
             NameKey {
                 kind,
@@ -270,9 +272,9 @@ mod tests {
 
     /// A view over plain maps that counts the records read from it.
     #[derive(Default)]
-    struct Plain(Changes, AtomicUsize);
+    struct MapView(Changes, AtomicUsize);
 
-    impl View for Plain {
+    impl View for MapView {
         fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreFault> {
             self.1.fetch_add(1, Ordering::Relaxed);
             Ok(self.0.records.get(key).cloned().flatten())
@@ -313,7 +315,7 @@ mod tests {
         }
     }
 
-    fn base() -> Plain {
+    fn base() -> MapView {
         let mut changes = Changes::default();
         for key in ["a1", "a2", "a3", "a4", "b1"] {
             changes.records.insert(key.into(), Some(Bytes::from_static(b"old")));
@@ -326,7 +328,7 @@ mod tests {
                 Some(Bytes::from_static(b"old")),
             );
         }
-        Plain(changes, AtomicUsize::new(0))
+        MapView(changes, AtomicUsize::new(0))
     }
 
     fn keys(records: Vec<Record>) -> Vec<String> {
@@ -395,10 +397,10 @@ mod tests {
         overlay.put(b"a2".to_vec(), Bytes::from_static(b"new"));
         overlay.get(b"a3").unwrap();
         overlay.delete(b"a3".to_vec());
-        let (changes, known) = overlay.into_changes().unwrap();
+        let (changes, cache) = overlay.into_changes().unwrap();
         base.0.records.extend(changes.records);
         base.1.store(0, Ordering::Relaxed);
-        let overlay = Overlay::over(&base, known);
+        let overlay = Overlay::over(&base, cache);
         for key in ["a1", "a2", "a3"] {
             assert_eq!(overlay.get(key.as_bytes()).unwrap(), base.0.records[key.as_bytes()]);
         }

@@ -15,10 +15,10 @@ use rand::{SeedableRng, TryRng};
 use rand_chacha::ChaCha8Rng;
 
 thread_local! {
-    static SEEDED: RefCell<Option<ChaCha8Rng>> = const { RefCell::new(None) };
+    static SEEDED_RNG: RefCell<Option<ChaCha8Rng>> = const { RefCell::new(None) };
 }
 
-/// tokio, for production and simulation alike.
+/// The tokio runtime as openraft uses it, in production and simulation alike.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -28,22 +28,22 @@ impl Runtime {
     /// For simulations: a production node never calls it and draws from the operating system's generator.
     #[must_use = "the seed holds only while the guard lives"]
     pub fn seed(seed: u64) -> SeedGuard {
-        let before = SEEDED.with(|cell| cell.replace(Some(ChaCha8Rng::seed_from_u64(seed))));
-        SeedGuard { before }
+        let previous_rng = SEEDED_RNG.with(|cell| cell.replace(Some(ChaCha8Rng::seed_from_u64(seed))));
+        SeedGuard { previous_rng }
     }
 }
 
 /// Restores the thread's previous random source when dropped.
 #[derive(Debug)]
 pub struct SeedGuard {
-    before: Option<ChaCha8Rng>,
+    previous_rng: Option<ChaCha8Rng>,
 }
 
 impl Drop for SeedGuard {
     fn drop(&mut self) {
-        let before = self.before.take();
+        let previous_rng = self.previous_rng.take();
         // During thread teardown the cell may be gone; then there is nothing left to restore.
-        let _ = SEEDED.try_with(|cell| cell.replace(before));
+        let _ = SEEDED_RNG.try_with(|cell| cell.replace(previous_rng));
     }
 }
 
@@ -56,7 +56,7 @@ impl ThreadRandom {
         seeded: impl FnOnce(&mut ChaCha8Rng) -> Result<T, Infallible>,
         system: impl FnOnce(&mut rand::rngs::ThreadRng) -> Result<T, Infallible>,
     ) -> Result<T, Infallible> {
-        SEEDED.with(|cell| match cell.borrow_mut().as_mut() {
+        SEEDED_RNG.with(|cell| match cell.borrow_mut().as_mut() {
             Some(rng) => seeded(rng),
             None => system(&mut rand::rng()),
         })
@@ -75,7 +75,7 @@ impl TryRng for ThreadRandom {
     }
 
     fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), Infallible> {
-        SEEDED.with(|cell| match cell.borrow_mut().as_mut() {
+        SEEDED_RNG.with(|cell| match cell.borrow_mut().as_mut() {
             Some(rng) => rng.try_fill_bytes(dst),
             None => rand::rng().try_fill_bytes(dst),
         })

@@ -23,8 +23,9 @@ pub struct Settings {
     pub voters: BTreeSet<u64>,
     /// Interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// Lower and upper bound. A follower that hears nothing for the upper bound, and then for a random time between
-    /// both, stands for election. With the defaults, a lost leader is replaced in 0.8 s to 1.4 s.
+    /// The lower and upper bound of the election timeout. A follower that hears nothing for the upper bound, and then
+    /// for a random time between both, stands for election. With the defaults, a lost leader is replaced in 0.8 s to
+    /// 1.4 s.
     pub election: (Duration, Duration),
     /// After this time, the outcome of a proposal that is not applied is unknown.
     pub propose_timeout: Duration,
@@ -32,20 +33,21 @@ pub struct Settings {
     pub call_timeout: Duration,
     /// Whether this member waits for [`crate::Consensus::admit`] to take part, because it does not trust its disk.
     pub awaits_admission: bool,
-    /// Entries kept in the log although a snapshot holds them.
+    /// The number of entries that stay in the log although a snapshot holds them.
     pub log_kept: u64,
-    /// The same in bytes, approximately: with large entries fewer are kept.
+    /// The approximate size limit for the entries of `log_kept`: if entries are large, fewer are kept.
     pub log_bytes_kept: u64,
-    /// Kinds of entries that may use the store's reserve, if they are small: without them no room is ever freed.
+    /// The kinds of entries that may use the store's reserved space if they are small. Without them no space is ever
+    /// freed.
     pub vital: &'static [u16],
-    /// Proposals under way at once.
+    /// The maximum number of proposals in flight.
     pub proposals_max: usize,
-    /// Bytes of proposals under way at once.
+    /// The maximum total size of the proposals in flight.
     pub proposal_bytes_max: usize,
 }
 
 impl Settings {
-    /// The defaults for one member.
+    /// Returns the default settings for one member.
     #[must_use]
     pub fn new(node: u64, cluster: [u8; 16], genesis_hash: [u8; 32]) -> Self {
         Self {
@@ -77,7 +79,7 @@ impl Settings {
         self
     }
 
-    /// The configuration for openraft.
+    /// Returns the configuration for openraft.
     pub(crate) fn raft(&self) -> Result<Config, openraft::ConfigError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
@@ -107,7 +109,7 @@ impl Settings {
     }
 }
 
-/// Whether a payload may use the store's reserve.
+/// Returns whether a payload may use the store's reserved space.
 pub(crate) fn is_vital(kinds: &[u16], payload: &Payload) -> bool {
     kinds.contains(&payload.kind) && payload.bytes.len() <= VITAL_BYTES_MAX
 }

@@ -24,25 +24,25 @@ const VERSION: u8 = 1;
 pub struct SnapshotMeta {
     /// The incarnation of the cluster: restoring from a backup begins a new one.
     pub incarnation: u64,
-    /// The entry that marks the snapshot, which contains all entries up to this one.
+    /// The index of the entry that marks the snapshot. The snapshot contains all entries up to this one.
     pub index: u64,
-    /// Raft term of that entry.
+    /// The Raft term of the marking entry.
     pub term: u64,
-    /// Chain value at that entry.
+    /// The chain value at the marking entry.
     pub chain: ChainValue,
     /// SHA-256 over all records.
     pub state_root: [u8; 32],
     /// Number of records.
     pub records: u64,
-    /// Bytes of record keys and records.
+    /// The total size of the record keys and records.
     pub bytes: u64,
-    /// The membership at that entry.
+    /// The membership at the marking entry.
     pub(crate) membership: StoredMembership,
 }
 
 impl SnapshotMeta {
-    /// The hash that members sign. It covers every field: if it were the state root alone, the sender could choose the
-    /// snapshot's term, membership and size.
+    /// Returns the hash that members sign. It covers every field: if it were the state root alone, the sender could
+    /// choose the snapshot's term, membership and size.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
         #[cfg(feature = "sabotage")]
@@ -122,47 +122,48 @@ impl SnapshotMeta {
     }
 }
 
-/// Why a snapshot was refused. The state is unchanged.
+/// The reason why a snapshot was rejected. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotRefused {
     /// The evidence does not prove what the snapshot claims.
     #[error("the snapshot at {index} is not vouched for: {reason}")]
     NotVouchedFor {
-        /// Its index.
+        /// The snapshot's index.
         index: u64,
         /// What is missing, as the [`SnapshotGuard`] reports it.
         reason: &'static str,
     },
-    /// It belongs to another incarnation of the cluster.
+    /// The snapshot belongs to another incarnation of the cluster.
     #[error("the snapshot belongs to incarnation {theirs}, this node to {ours}")]
     OtherIncarnation {
-        /// The snapshot's.
+        /// The snapshot's incarnation.
         theirs: u64,
-        /// This node's.
+        /// This node's incarnation.
         ours: u64,
     },
     /// The received records do not have the state root that was vouched for.
     #[error("the snapshot at {index} does not have the state root that was vouched for")]
     StateRoot {
-        /// Its index.
+        /// The snapshot's index.
         index: u64,
     },
-    /// It is older than what this node has applied.
+    /// The snapshot is older than what this node has applied.
     #[error("the snapshot at {index} is not ahead of this node, which has applied, or was given, {applied}")]
     Stale {
-        /// Its index.
+        /// The snapshot's index.
         index: u64,
-        /// This node's.
+        /// The index that this node has applied or received.
         applied: u64,
     },
-    /// The state that it would replace may differ from the other nodes', and nobody could detect that afterwards.
+    /// The state that the snapshot would replace may differ from the other nodes', and that could not be detected
+    /// afterwards.
     #[error(
         "the other nodes' logs are not known to agree with this node's up to {applied}, which the snapshot at {index} would replace"
     )]
     Unsettled {
-        /// Its index.
+        /// The snapshot's index.
         index: u64,
-        /// What this node has applied.
+        /// The index that this node has applied.
         applied: u64,
     },
 }
@@ -172,20 +173,20 @@ pub trait SnapshotGuard: Send + Sync + 'static {
     /// Checks that `evidence` vouches for `meta`. Called before any record is accepted.
     ///
     /// # Errors
-    /// Why it does not.
+    /// [`SnapshotRefused`] with the reason if it does not.
     fn accept(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused>;
 
-    /// Evidence for this node's own snapshot that the member `to` accepts, at most
-    /// [`crate::limits::EVIDENCE_BYTES_MAX`] bytes. `None` until enough members that `to` believes have signed; until
-    /// then, the snapshot is not sent.
+    /// Returns evidence for this node's own snapshot that the member `to` accepts, at most
+    /// [`crate::limits::EVIDENCE_BYTES_MAX`] bytes. Returns `None` until enough members that `to` trusts have signed;
+    /// until then, the snapshot is not sent.
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes>;
 
-    /// Whether the other nodes' logs agree with this node's up to `applied`, so that a snapshot may replace its state.
-    /// If that is not known yet, this asks them, and the caller calls it again.
+    /// Returns whether the other nodes' logs agree with this node's up to `applied`, so that a snapshot may replace its
+    /// state. If that is not known yet, this asks them, and the caller calls it again.
     fn replaceable(&self, applied: u64) -> bool;
 }
 
-/// Accepts no snapshot and vouches for none: for a cluster that never purges its log.
+/// A guard that accepts no snapshot and vouches for none, for a cluster that never purges its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoSnapshots;
 
@@ -206,13 +207,13 @@ impl SnapshotGuard for NoSnapshots {
     }
 }
 
-/// What openraft passes around as a snapshot.
+/// A snapshot in the form that openraft passes around: its description and the source of its records.
 pub(crate) struct SnapshotData {
     pub(crate) meta: SnapshotMeta,
     pub(crate) source: Source,
 }
 
-/// Where a snapshot's records are.
+/// The location of a snapshot's records.
 pub(crate) enum Source {
     /// Kept by this node's store.
     Frozen(Arc<dyn Frozen>),
@@ -236,7 +237,7 @@ pub(crate) struct StateRoot {
 }
 
 impl StateRoot {
-    /// Adds records. `false` if a key does not come after the one before it.
+    /// Adds records. Returns `false` if a key does not come after the one before it.
     pub(crate) fn add(&mut self, records: &[Record]) -> bool {
         for (key, value) in records {
             if self.last.as_ref().is_some_and(|last| last >= key) {
@@ -264,14 +265,15 @@ impl StateRoot {
     }
 }
 
-/// Describes a frozen state, which means reading all its records. That may take minutes, and other work needs the
-/// processors more: so this works for at most a [`DESCRIBING_SHARE`]th of the time and pauses for the rest.
+/// Computes the [`SnapshotMeta`] of a frozen state, which means reading all its records. That may take minutes, and
+/// other work needs the processors more, so this works for at most a [`DESCRIBING_SHARE`]th of the time and pauses for
+/// the rest.
 pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<SnapshotMeta, StoreFault> {
     let applied = AppliedState::decode(&frozen.applied()?)?;
     let mut root = StateRoot::default();
     let mut after: Option<Vec<u8>> = None;
     loop {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let records = frozen.scan(after.as_deref(), RECORDS_PER_TURN, CHUNK_BYTES_MAX)?;
         let Some((last, _)) = records.last() else { break };
         after = Some(last.clone());
@@ -282,7 +284,7 @@ pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<Sn
             });
         }
         // On a busy machine the work takes longer, and so does the pause. In virtual time, neither takes any.
-        let pause = begun.elapsed().saturating_mul(DESCRIBING_SHARE - 1);
+        let pause = started_at.elapsed().saturating_mul(DESCRIBING_SHARE - 1);
         match pause.is_zero() {
             true => tokio::task::yield_now().await,
             false => tokio::time::sleep(pause).await,
@@ -384,12 +386,12 @@ mod tests {
     }
 
     /// A state that returns its records one at a time, each after some work.
-    struct Slow {
+    struct SlowState {
         records: u8,
         worked: Mutex<Duration>,
     }
 
-    impl Frozen for Slow {
+    impl Frozen for SlowState {
         fn index(&self) -> u64 {
             1
         }
@@ -408,9 +410,9 @@ mod tests {
             if next == self.records {
                 return Ok(Vec::new());
             }
-            let begun = Instant::now();
+            let started_at = Instant::now();
             std::thread::sleep(Duration::from_millis(4));
-            *self.worked.lock().unwrap() += begun.elapsed();
+            *self.worked.lock().unwrap() += started_at.elapsed();
             Ok(vec![(vec![next], Bytes::new())])
         }
     }
@@ -418,14 +420,14 @@ mod tests {
     /// Without pauses, describing 100,000 secrets keeps the processors of three nodes busy for seconds.
     #[tokio::test]
     async fn describing_a_state_pauses_for_most_of_the_time() {
-        let slow = Slow {
+        let slow = SlowState {
             records: 20,
             worked: Mutex::default(),
         };
-        let begun = Instant::now();
-        let described = describe(&slow, 1).await.unwrap();
-        let (took, worked) = (begun.elapsed(), *slow.worked.lock().unwrap());
-        assert_eq!(described.records, 20);
+        let started_at = Instant::now();
+        let meta = describe(&slow, 1).await.unwrap();
+        let (took, worked) = (started_at.elapsed(), *slow.worked.lock().unwrap());
+        assert_eq!(meta.records, 20);
         assert!(took >= worked * DESCRIBING_SHARE, "{took:?}, of it {worked:?} at work");
     }
 

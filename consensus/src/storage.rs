@@ -8,21 +8,22 @@ use crate::chain::ChainValue;
 use crate::records::{NameKey, Record};
 use crate::{Changes, View};
 
-/// Why a store operation failed. Cheap to clone, because one failed sync fails every caller that waits for it.
+/// The reason why a store operation failed. It is cheap to clone, because one failed sync fails every caller that waits
+/// for it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreFault {
-    /// Too little space is left to go on safely. Nothing was written; free space and try again.
+    /// Too little space is left to continue safely. Nothing was written; free space and try again.
     #[error("the disk is full: {free_bytes} bytes free, {reserve_bytes} are kept in reserve; free some space")]
     DiskFull {
-        /// Free for this process.
+        /// The free space that is available to this process.
         free_bytes: u64,
-        /// Below this much, writes are refused.
+        /// The free space below which writes are rejected.
         reserve_bytes: u64,
     },
     /// The operating system or the database engine reports a failure.
     #[error("{operation} failed: {detail}; check the disk, then restart the node")]
     Io {
-        /// What was under way.
+        /// The operation that failed.
         operation: &'static str,
         /// The engine's error message. It names files, never contents.
         detail: Arc<str>,
@@ -32,9 +33,9 @@ pub enum StoreFault {
         "stored {what} (kind {kind}) is corrupt; keep this disk, and restore the node from its backup: symbolon-node restore"
     )]
     Corrupt {
-        /// Which part of the store.
+        /// The affected part of the store.
         what: &'static str,
-        /// First byte of its key: what kind of item.
+        /// The first byte of the item's key, which identifies its kind.
         kind: u8,
     },
     /// The store was sealed under another state key.
@@ -46,11 +47,11 @@ pub enum StoreFault {
     /// An item exceeds its limit.
     #[error("{what} of {bytes} bytes exceeds {bytes_max}")]
     TooLarge {
-        /// What.
+        /// A description of the item.
         what: &'static str,
-        /// Its size.
+        /// The item's size.
         bytes: usize,
-        /// Its limit.
+        /// The item's maximum size.
         bytes_max: usize,
     },
     /// The store has been shut down, or an earlier failure stopped it.
@@ -67,10 +68,10 @@ impl From<StoreFault> for std::io::Error {
     }
 }
 
-/// Called once, from any thread, when a submission is durable or has failed. Must not block.
+/// A callback that is called once, from any thread, when a submission is durable or has failed. It must not block.
 pub type Done = Box<dyn FnOnce(Result<(), StoreFault>) + Send>;
 
-/// When a submission counts as done.
+/// The point at which a submission counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// After a sync.
@@ -81,7 +82,7 @@ pub enum Durability {
     Lazy,
 }
 
-/// Single values that the store keeps.
+/// The key of a single value that the store keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Slot {
@@ -89,7 +90,7 @@ pub enum Slot {
     Vote = 1,
     /// How far the log is known to be committed.
     Committed = 2,
-    /// Up to where the log has been purged.
+    /// The id of the last entry that was purged from the log.
     Purged = 3,
     /// The newest mark whose state root is known.
     Mark = 4,
@@ -100,11 +101,11 @@ pub enum Slot {
 /// One step of a log submission. A submission is atomic, and submissions take effect in order.
 #[derive(Debug, Clone)]
 pub enum LogOp {
-    /// An entry. Overwrites one under the same index.
+    /// Appends an entry, and overwrites any entry under the same index.
     Append {
-        /// Its place.
+        /// The entry's index.
         index: u64,
-        /// Its encoding.
+        /// The encoded entry.
         bytes: Bytes,
     },
     /// Removes all entries from `index` on.
@@ -119,21 +120,21 @@ pub enum LogOp {
     },
     /// Replaces a value.
     Set {
-        /// Which.
+        /// The slot to write.
         slot: Slot,
-        /// Its encoding.
+        /// The encoded value.
         bytes: Bytes,
     },
 }
 
-/// What the log holds when it is opened.
+/// The persistent state of the log when it is opened.
 #[derive(Debug, Clone, Default)]
 pub struct Loaded {
-    /// [`Slot::Vote`].
+    /// The value of [`Slot::Vote`].
     pub vote: Option<Bytes>,
-    /// [`Slot::Committed`].
+    /// The value of [`Slot::Committed`].
     pub committed: Option<Bytes>,
-    /// [`Slot::Purged`].
+    /// The value of [`Slot::Purged`].
     pub purged: Option<Bytes>,
     /// The last entry.
     pub last: Option<(u64, Bytes)>,
@@ -141,13 +142,13 @@ pub struct Loaded {
 
 /// A store: log, state, snapshots. All calls but [`Storage::submit`] may block for a short read or an unsynced write.
 pub trait Storage: Send + Sync + 'static {
-    /// What the log holds.
+    /// Loads the persistent state of the log.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn load(&self) -> Result<Loaded, StoreFault>;
 
-    /// The value of a slot.
+    /// Returns the value of a slot.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -156,20 +157,20 @@ pub trait Storage: Send + Sync + 'static {
     /// Queues log operations; `done` is called when they are as durable as asked.
     fn submit(&self, ops: Vec<LogOp>, durability: Durability, done: Done);
 
-    /// Entries of `from..until` that the log holds, ascending without gaps, about `bytes_max` bytes of them but at
-    /// least one. Sees what [`Storage::submit`] has reported done.
+    /// Returns the entries of `from..until` that the log holds, ascending without gaps: about `bytes_max` bytes of
+    /// them, but at least one. Sees what [`Storage::submit`] has reported done.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn read_log(&self, from: u64, until: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, StoreFault>;
 
-    /// The `applied` value of the last [`Storage::commit`].
+    /// Returns the `applied` value of the last [`Storage::commit`].
     ///
     /// # Errors
     /// [`StoreFault`].
     fn applied(&self) -> Result<Option<Bytes>, StoreFault>;
 
-    /// The applied records, consistent while the view lives.
+    /// Returns a view of the applied records, which is consistent while it lives.
     fn view(&self) -> Box<dyn View + '_>;
 
     /// Writes a batch, its chain values and the new `applied`, atomically and without a sync: after a crash, the log is
@@ -179,26 +180,26 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`]; nothing was written.
     fn commit(&self, changes: Changes, chain: &[(u64, ChainValue)], applied: Bytes) -> Result<(), StoreFault>;
 
-    /// The chain value at `index`, if it is still kept.
+    /// Returns the chain value at `index`, if it is still kept.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn chain_at(&self, index: u64) -> Result<Option<ChainValue>, StoreFault>;
 
-    /// Keeps the current records under `index`. They survive a restart.
+    /// Keeps the current records as a frozen state under `index`. It survives a restart.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn freeze(&self, index: u64) -> Result<Arc<dyn Frozen>, StoreFault>;
 
-    /// The kept states, ascending by index.
+    /// Returns the frozen states, ascending by index.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn frozen(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault>;
 
-    /// Deletes every kept state up to `upto` whose index is not in `except`, once its last reader is done. Newer ones
-    /// stay, because a state may be kept at any moment.
+    /// Deletes every frozen state up to `upto` whose index is not in `except`, once its last reader is done. Newer ones
+    /// stay, because a state may be frozen at any moment.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -211,43 +212,44 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault::Staging`] while there is another staging area, or the fault.
     fn stage(&self) -> Result<Box<dyn Staging>, StoreFault>;
 
-    /// Whether there is room for more data.
+    /// Checks that there is space for more data.
     ///
     /// # Errors
     /// [`StoreFault::DiskFull`] if not, or the fault that stopped the store.
     fn writable(&self, what: Taking) -> Result<(), StoreFault>;
 }
 
-/// The kind of data to store, which decides how much of its reserve a store may use.
+/// The kind of data to store, which decides how much of its reserved space a store may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taking {
-    /// New data: none.
+    /// New data, which may use none of the reserve.
     New,
-    /// Data that a leader with enough room has accepted: half. Otherwise members whose disks fill up a little earlier
-    /// would keep the entries that free room from being committed.
+    /// Data that a leader with enough space has accepted, which may use half of the reserve. Otherwise members whose
+    /// disks fill up a little earlier would keep the entries that free space from being committed.
     Replicated,
 }
 
-/// A kept state.
+/// A read-only copy of the state at one log index.
 pub trait Frozen: Send + Sync {
-    /// The index it was frozen at.
+    /// Returns the index at which the state was frozen.
     fn index(&self) -> u64;
 
-    /// The `applied` value at that index.
+    /// Returns the `applied` value at that index.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn applied(&self) -> Result<Bytes, StoreFault>;
 
-    /// Records ascending by key, strictly after `after`, at most `limit` and about `bytes_max` bytes, but at least one
-    /// if there is one.
+    /// Returns records ascending by key, strictly after `after`: at most `limit` and about `bytes_max` bytes, but at
+    /// least one if there is one.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn scan(&self, after: Option<&[u8]>, limit: usize, bytes_max: usize) -> Result<Vec<Record>, StoreFault>;
 }
 
-/// Records that are being received from a peer. Dropped without [`Staging::install`], they are discarded.
+/// A staging area for records that are being received from a peer. They are discarded if it is dropped without
+/// [`Staging::install`].
 pub trait Staging: Send + Sync {
     /// Adds records. The caller ensures ascending keys.
     ///

@@ -13,22 +13,23 @@ use crate::types::{Entry, EntryPayload, LogId};
 /// Memory that an entry takes besides its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// Resolution of [`Tail::followed_by`], in bytes.
+/// Resolution of [`Tail::index_followed_by`], in bytes.
 const GROWTH_STEP: u64 = 64 * 1024;
 
+/// The newest entries of the log, held in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     /// Consecutive entries, ending with the log's last.
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Entries up to here can be read from the store.
+    /// The highest index that can be read from the store.
     durable: u64,
     pub(crate) last: Option<LogId>,
     pub(crate) purged: Option<LogId>,
-    /// Bytes added since this process started, durable or not, cut or not.
-    pub(crate) grown: u64,
-    /// Index and [`Tail::grown`] at each [`GROWTH_STEP`], for entries that are not purged.
-    steps: VecDeque<(u64, u64)>,
+    /// The number of bytes added since this process started, including entries that are not durable or were truncated.
+    pub(crate) bytes_appended: u64,
+    /// Samples of the index and [`Tail::bytes_appended`] at each [`GROWTH_STEP`], for entries that are not purged.
+    growth_samples: VecDeque<(u64, u64)>,
 }
 
 impl Tail {
@@ -40,37 +41,37 @@ impl Tail {
             durable,
             last,
             purged,
-            grown: 0,
-            steps: VecDeque::new(),
+            bytes_appended: 0,
+            growth_samples: VecDeque::new(),
         }
     }
 
-    /// The newest known index after which at least `bytes` were added.
-    pub(crate) fn followed_by(&self, bytes: u64) -> Option<u64> {
-        let followed = self.steps.iter().rev();
-        let mut followed = followed.skip_while(|(_, grown)| self.grown - grown < bytes);
-        followed.next().map(|(index, _)| *index)
+    /// Returns the newest known index after which at least `bytes` were added.
+    pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
+        let samples = self.growth_samples.iter().rev();
+        let mut samples = samples.skip_while(|(_, bytes_appended)| self.bytes_appended - bytes_appended < bytes);
+        samples.next().map(|(index, _)| *index)
     }
 
-    /// Index of the first entry held here.
+    /// Returns the index of the first entry held here.
     pub(crate) fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index)
     }
 
-    /// Adds the log's next entry. `false`, and nothing changes, if it would leave a gap.
+    /// Adds the log's next entry. If that would leave a gap, changes nothing and returns `false`.
     pub(crate) fn push(&mut self, entry: Entry) -> bool {
         let id = entry.log_id;
         if self.last.is_some_and(|last| last.index.saturating_add(1) != id.index) {
             return false;
         }
-        self.bytes = self.bytes.saturating_add(weight(&entry));
-        self.grown += weight(&entry) as u64;
+        self.bytes = self.bytes.saturating_add(memory_size(&entry));
+        self.bytes_appended += memory_size(&entry) as u64;
         if self
-            .steps
+            .growth_samples
             .back()
-            .is_none_or(|(_, grown)| self.grown - grown >= GROWTH_STEP)
+            .is_none_or(|(_, bytes_appended)| self.bytes_appended - bytes_appended >= GROWTH_STEP)
         {
-            self.steps.push_back((id.index, self.grown));
+            self.growth_samples.push_back((id.index, self.bytes_appended));
         }
         self.entries.push_back(entry);
         self.last = Some(id);
@@ -88,11 +89,11 @@ impl Tail {
     pub(crate) fn cut(&mut self, from: u64, last: Option<LogId>) {
         while self.entries.back().is_some_and(|entry| entry.log_id.index >= from) {
             if let Some(entry) = self.entries.pop_back() {
-                self.bytes = self.bytes.saturating_sub(weight(&entry));
+                self.bytes = self.bytes.saturating_sub(memory_size(&entry));
             }
         }
-        while self.steps.back().is_some_and(|(index, _)| *index >= from) {
-            self.steps.pop_back();
+        while self.growth_samples.back().is_some_and(|(index, _)| *index >= from) {
+            self.growth_samples.pop_back();
         }
         self.durable = self.durable.min(from.saturating_sub(1));
         self.last = last;
@@ -107,8 +108,8 @@ impl Tail {
         {
             self.pop_front();
         }
-        while self.steps.front().is_some_and(|(index, _)| *index <= upto.index) {
-            self.steps.pop_front();
+        while self.growth_samples.front().is_some_and(|(index, _)| *index <= upto.index) {
+            self.growth_samples.pop_front();
         }
         self.purged = self.purged.max(Some(upto));
         // By index: a snapshot of an earlier term may reach further than uncommitted entries of a later one.
@@ -117,7 +118,7 @@ impl Tail {
 
     fn pop_front(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
-            self.bytes = self.bytes.saturating_sub(weight(&entry));
+            self.bytes = self.bytes.saturating_sub(memory_size(&entry));
         }
     }
 
@@ -132,7 +133,7 @@ impl Tail {
         }
     }
 
-    /// The entries of `from..until` held here, about `bytes_max` bytes of them but at least one.
+    /// Returns the entries of `from..until` held here: about `bytes_max` bytes of them, but at least one.
     pub(crate) fn range(&self, from: u64, until: u64, bytes_max: usize) -> Vec<Entry> {
         let Some(first) = self.first() else { return Vec::new() };
         let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
@@ -142,14 +143,15 @@ impl Tail {
             .skip(skip)
             .take_while(|entry| {
                 let fits = bytes < bytes_max;
-                bytes = bytes.saturating_add(weight(entry));
+                bytes = bytes.saturating_add(memory_size(entry));
                 fits && entry.log_id.index < until
             })
             .cloned()
             .collect()
     }
 
-    /// Whether `visit` returns `true` for all entries after `applied`. `false` also if one is no longer in memory.
+    /// Returns whether `visit` returns `true` for all entries after `applied`. Also returns `false` if one is no longer
+    /// in memory.
     pub(crate) fn unapplied(&self, applied: u64, visit: &mut dyn FnMut(Unapplied) -> bool) -> bool {
         let Some(last) = self.last else { return true };
         if last.index <= applied {
@@ -171,8 +173,8 @@ impl Tail {
     }
 }
 
-/// Approximate memory that an entry takes.
-pub(crate) fn weight(entry: &Entry) -> usize {
+/// Returns the approximate memory that an entry takes, in bytes.
+pub(crate) fn memory_size(entry: &Entry) -> usize {
     let payload = match &entry.payload {
         EntryPayload::Normal(payload) => payload.bytes.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -240,20 +242,20 @@ mod tests {
             tail.push(entry(index, bytes as usize));
         }
         assert_eq!(
-            tail.followed_by(5 * GROWTH_STEP),
+            tail.index_followed_by(5 * GROWTH_STEP),
             None,
             "so many were not added after any"
         );
-        let found = tail.followed_by(2 * GROWTH_STEP).unwrap();
+        let found = tail.index_followed_by(2 * GROWTH_STEP).unwrap();
         let after = (entries - found) * bytes;
         assert!(
             (GROWTH_STEP..=3 * GROWTH_STEP).contains(&after),
             "{after} bytes after {found}"
         );
         tail.cut(found, Some(log_id(1, found - 1)));
-        assert!(tail.followed_by(GROWTH_STEP).is_some_and(|index| index < found));
+        assert!(tail.index_followed_by(GROWTH_STEP).is_some_and(|index| index < found));
         tail.purge(log_id(1, found));
-        assert_eq!(tail.followed_by(0), None);
+        assert_eq!(tail.index_followed_by(0), None);
     }
 
     #[test]

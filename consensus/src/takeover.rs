@@ -15,15 +15,16 @@ use crate::types::{LogId, RaftSnapshot, Vote, log_id, term_of};
 
 /// How long a received snapshot waits for confirmation that the other members' logs agree with the state that it
 /// replaces: half as long as its sender waits for an answer.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-const SETTLING_POLL: Duration = Duration::from_millis(25);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A snapshot that is being received.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     from: u64,
     transfer: u64,
     vote: Vote,
     meta: SnapshotMeta,
+    /// The number of the next expected chunk.
     next: u32,
     root: StateRoot,
     staging: Box<dyn Staging>,
@@ -54,21 +55,21 @@ impl Receiver {
         if meta.incarnation == self.incarnation && meta.index <= self.progress.applied() {
             // The leader does not know yet that this member has the snapshot or its entries, and sends nothing else
             // until it does.
-            let own = self.store.chain_at(meta.index).map_err(|_| Refusal::Stopped)?;
-            return match own {
-                Some(own) if own != meta.chain => Err(Refusal::Contradicts),
+            let own_chain = self.store.chain_at(meta.index).map_err(|_| Refusal::Stopped)?;
+            return match own_chain {
+                Some(own_chain) if own_chain != meta.chain => Err(Refusal::Contradicts),
                 _ => Ok(Reply::Installed { vote: ours }),
             };
         }
-        if let Err(refused) = self.acceptable(&meta, evidence) {
+        if let Err(refused) = self.check_offer(&meta, evidence) {
             tracing::warn!(from, %refused, "an offered snapshot was refused");
             *lock(&self.last_refusal) = Some(refused);
             return Err(Refusal::Snapshot);
         }
-        let room = self.store.writable(Taking::Replicated);
-        room.map_err(|_| Refusal::NoRoom)?;
+        let writable = self.store.writable(Taking::Replicated);
+        writable.map_err(|_| Refusal::NoRoom)?;
         // Ask the other members now whether the state may be replaced; they answer while the records arrive.
-        let _asked = self.is_replaceable(self.progress.applied());
+        let _replaceable = self.is_replaceable(self.progress.applied());
         let mut incoming = self.incoming.lock().await;
         // Drop the old staging area first: the store has room for one.
         *incoming = None;
@@ -76,7 +77,7 @@ impl Receiver {
             StoreFault::Staging => Refusal::Snapshot,
             _ => Refusal::NoRoom,
         })?;
-        *incoming = Some(Incoming {
+        *incoming = Some(IncomingSnapshot {
             from,
             transfer,
             vote,
@@ -88,7 +89,7 @@ impl Receiver {
         Ok(Reply::Taken)
     }
 
-    fn acceptable(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
+    fn check_offer(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
         if meta.incarnation != self.incarnation {
             return Err(SnapshotRefused::OtherIncarnation {
                 theirs: meta.incarnation,
@@ -109,7 +110,7 @@ impl Receiver {
         let mut slot = self.incoming.lock().await;
         let expected = slot
             .as_ref()
-            .is_some_and(|i| i.from == from && i.transfer == transfer && i.next == number);
+            .is_some_and(|incoming| incoming.from == from && incoming.transfer == transfer && incoming.next == number);
         let Some(mut incoming) = slot.take_if(|_| expected) else {
             return Err(Refusal::NoTransfer);
         };
@@ -125,7 +126,7 @@ impl Receiver {
             return Ok(Reply::Taken);
         }
         drop(slot);
-        let Incoming {
+        let IncomingSnapshot {
             vote,
             meta,
             root,
@@ -142,9 +143,9 @@ impl Receiver {
                 source: Source::Staged(staging),
             },
         };
-        let mut heard = self.settled(&vote, &meta).await?;
-        heard.begin(None);
-        self.cut_before(vote, log_id(meta.term, meta.index)).await?;
+        let mut leader_progress = self.wait_for_agreement(&vote, &meta).await?;
+        leader_progress.begin(None);
+        self.truncate_before_snapshot(vote, log_id(meta.term, meta.index)).await?;
         let response = self
             .raft
             .install_full_snapshot(vote, snapshot)
@@ -156,12 +157,12 @@ impl Receiver {
     /// Waits until everything committed here is applied and the other members' logs agree with it. After a snapshot has
     /// replaced the state, nobody can detect that this member was given a different history. No further entries are
     /// accepted while the caller holds the returned lock.
-    async fn settled(&self, vote: &Vote, meta: &SnapshotMeta) -> Result<MutexGuard<'_, LeaderProgress>, Refusal> {
-        let until = tokio::time::Instant::now() + SETTLES_WITHIN;
+    async fn wait_for_agreement(&self, vote: &Vote, meta: &SnapshotMeta) -> Result<MutexGuard<'_, LeaderProgress>, Refusal> {
+        let deadline = tokio::time::Instant::now() + AGREEMENT_TIMEOUT;
         let id = log_id(meta.term, meta.index);
         loop {
-            let heard = self.heard.lock().await;
-            // openraft has everything by now that was received earlier.
+            let leader_progress = self.leader_progress.lock().await;
+            // By now, openraft has every frame that was received earlier.
             let committed = self.raft.with_raft_state(|state| state.local_committed().copied());
             let committed = committed.await.map_err(|_| Refusal::Stopped)?;
             let committed_index = committed.map_or(0, |id| id.index);
@@ -173,26 +174,26 @@ impl Receiver {
                     applied: committed_index,
                 }));
             }
-            if let Some(given) = heard.given(vote).filter(|given| *given > id) {
+            if let Some(furthest_sent) = leader_progress.furthest_sent(vote).filter(|furthest_sent| *furthest_sent > id) {
                 // openraft assumes that a leader never goes back behind an entry that it has sent: entries after the
                 // snapshot would count as durable before they are.
                 return Err(self.refuse(SnapshotRefused::Stale {
                     index: id.index,
-                    applied: given.index,
+                    applied: furthest_sent.index,
                 }));
             }
             let applied = self.progress.applied();
             if applied >= committed_index && self.is_replaceable(applied) {
-                return Ok(heard);
+                return Ok(leader_progress);
             }
-            drop(heard);
-            if tokio::time::Instant::now() >= until {
+            drop(leader_progress);
+            if tokio::time::Instant::now() >= deadline {
                 return Err(self.refuse(SnapshotRefused::Unsettled {
                     index: id.index,
                     applied,
                 }));
             }
-            tokio::time::sleep(SETTLING_POLL).await;
+            tokio::time::sleep(AGREEMENT_POLL_INTERVAL).await;
         }
     }
 
@@ -206,7 +207,7 @@ impl Receiver {
 
     /// Truncates uncommitted entries that end before the snapshot `id` but have a later term. openraft and the log
     /// compare terms first, and would keep them as the log's end.
-    async fn cut_before(&self, vote: Vote, id: LogId) -> Result<(), Refusal> {
+    async fn truncate_before_snapshot(&self, vote: Vote, id: LogId) -> Result<(), Refusal> {
         let first = self.raft.with_raft_state(move |state| {
             let last = state
                 .log_ids
@@ -221,10 +222,10 @@ impl Receiver {
             return Ok(());
         };
         // openraft truncates the log where a leader names a different entry.
-        let other = log_id(term_of(&first).wrapping_sub(1), first.index);
+        let conflicting_id = log_id(term_of(&first).wrapping_sub(1), first.index);
         let cut = self.raft.append_entries(AppendEntriesRequest {
             vote,
-            prev_log_id: Some(other),
+            prev_log_id: Some(conflicting_id),
             entries: Vec::new(),
             leader_commit: None,
         });

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
-use crate::apply::{Opening, StateAdapter};
+use crate::apply::{OpenArgs, StateAdapter};
 use crate::frame::{AppendReply, Ballot, Malformed, Refusal, Reply, Request};
 use crate::log::{FaultCell, LogAdapter};
 use crate::snapshot::StateRoot;
@@ -50,7 +50,7 @@ where
         let built = || {
             let (progress, fault) = (Arc::new(Progress::default()), Arc::new(FaultCell::default()));
             let log = LogAdapter::open(Arc::clone(&store), Arc::clone(&progress), Arc::clone(&fault))?;
-            let (state, _marks) = StateAdapter::open(Opening {
+            let (state, _marks) = StateAdapter::open(OpenArgs {
                 store: Arc::clone(&store),
                 machine: Box::new(Inert),
                 progress,
@@ -99,17 +99,17 @@ pub fn reencoded_meta(bytes: &[u8]) -> Option<Bytes> {
     SnapshotMeta::decode(bytes).map(|meta| meta.encode())
 }
 
-/// The frame in which a leader of `term` appends `entry` after `previous`, each given as term and index.
+/// Returns the frame in which a leader of `term` appends `entry` after `previous`, each given as term and index.
 pub fn append(term: u64, leader: u64, previous: (u64, u64), entry: (u64, u64)) -> Bytes {
-    appended(term, leader, previous, entry, None)
+    append_frame(term, leader, previous, entry, None)
 }
 
-/// Like [`append`], and claims that the entry `commit` is committed.
+/// Returns a frame like [`append`] that also claims that the entry `commit` is committed.
 pub fn append_committed(term: u64, leader: u64, previous: (u64, u64), entry: (u64, u64), commit: (u64, u64)) -> Bytes {
-    appended(term, leader, previous, entry, Some(log_id(commit.0, commit.1)))
+    append_frame(term, leader, previous, entry, Some(log_id(commit.0, commit.1)))
 }
 
-fn appended(term: u64, leader: u64, previous: (u64, u64), entry: (u64, u64), commit: Option<LogId>) -> Bytes {
+fn append_frame(term: u64, leader: u64, previous: (u64, u64), entry: (u64, u64), commit: Option<LogId>) -> Bytes {
     let append = Request::Append {
         vote: Vote::new_committed(term, leader),
         previous: Some(log_id(previous.0, previous.1)),
@@ -122,7 +122,7 @@ fn appended(term: u64, leader: u64, previous: (u64, u64), entry: (u64, u64), com
     append.encode()
 }
 
-/// A heartbeat of a leader of `term`, after the entry `previous`, given as term and index.
+/// Returns a heartbeat of a leader of `term`, after the entry `previous`, given as term and index.
 pub fn heartbeat(term: u64, leader: u64, previous: Option<(u64, u64)>) -> Bytes {
     let append = Request::Append {
         vote: Vote::new_committed(term, leader),
@@ -133,23 +133,24 @@ pub fn heartbeat(term: u64, leader: u64, previous: Option<(u64, u64)>) -> Bytes 
     append.encode()
 }
 
-/// The snapshot of [`meta`], offered by a leader of `term` with the evidence `word`.
-pub fn offer(term: u64, leader: u64, word: &'static [u8]) -> Bytes {
+/// Returns a frame in which a leader of `term` offers the snapshot of [`meta`] with `evidence`.
+pub fn offer(term: u64, leader: u64, evidence: &'static [u8]) -> Bytes {
     let offer = Request::Offer {
         vote: Vote::new_committed(term, leader),
         transfer: 1,
         meta: Box::new(SnapshotMeta {
             incarnation: 0,
             term,
-            ..described()
+            ..example_meta()
         }),
-        evidence: Bytes::from_static(word),
+        evidence: Bytes::from_static(evidence),
     };
     offer.encode()
 }
 
-/// An offer, by a leader of `term`, of a snapshot without records up to the entry `last`, given as term and index.
-pub fn offer_empty(term: u64, leader: u64, last: (u64, u64), word: &'static [u8]) -> Bytes {
+/// Returns a frame in which a leader of `term` offers a snapshot without records up to the entry `last`, given as term
+/// and index.
+pub fn offer_empty(term: u64, leader: u64, last: (u64, u64), evidence: &'static [u8]) -> Bytes {
     let offer = Request::Offer {
         vote: Vote::new_committed(term, leader),
         transfer: 1,
@@ -160,14 +161,14 @@ pub fn offer_empty(term: u64, leader: u64, last: (u64, u64), word: &'static [u8]
             state_root: StateRoot::default().finish(),
             records: 0,
             bytes: 0,
-            ..described()
+            ..example_meta()
         }),
-        evidence: Bytes::from_static(word),
+        evidence: Bytes::from_static(evidence),
     };
     offer.encode()
 }
 
-/// The only chunk of [`offer_empty`].
+/// Returns the only chunk of [`offer_empty`].
 pub fn last_chunk() -> Bytes {
     let chunk = Request::Chunk {
         transfer: 1,
@@ -178,7 +179,7 @@ pub fn last_chunk() -> Bytes {
     chunk.encode()
 }
 
-/// The answer of a voter that has already voted for `other` in the term of the request.
+/// Returns the reply of a voter that has already voted for `other` in the term of the request.
 ///
 /// # Errors
 /// [`Malformed`].
@@ -194,7 +195,7 @@ pub fn denial(request: Bytes, other: u64) -> Result<Bytes, Malformed> {
     Ok(reply.encode())
 }
 
-/// The term and the node of the other leader that a reply names.
+/// Returns the term and the node of the other leader that a reply names.
 ///
 /// # Errors
 /// [`Malformed`].
@@ -205,12 +206,12 @@ pub fn other_leader(reply: Bytes) -> Result<Option<(u64, u64)>, Malformed> {
     })
 }
 
-/// The answer of a follower that knows of a leader elected in `term`.
+/// Returns the reply of a follower that knows of a leader elected in `term`.
 pub fn later_leader(term: u64, leader: u64) -> Bytes {
     Reply::Append(AppendReply::HigherVote(Vote::new_committed(term, leader))).encode()
 }
 
-/// The refusal in a reply; `None` if the frame was not refused.
+/// Returns the refusal in a reply, or `None` if the frame was not refused.
 ///
 /// # Errors
 /// [`Malformed`].
@@ -221,12 +222,12 @@ pub fn refusal(reply: Bytes) -> Result<Option<Refusal>, Malformed> {
     })
 }
 
-/// The description of a snapshot of three members.
+/// Returns the encoded description of a snapshot of three members.
 pub fn meta() -> Bytes {
-    described().encode()
+    example_meta().encode()
 }
 
-fn described() -> SnapshotMeta {
+fn example_meta() -> SnapshotMeta {
     let voters: BTreeSet<u64> = (1..=3).collect();
     SnapshotMeta {
         incarnation: 1,
@@ -240,7 +241,7 @@ fn described() -> SnapshotMeta {
     }
 }
 
-/// One frame of each type.
+/// Returns one frame of each type.
 pub fn frames() -> Vec<Bytes> {
     let vote = Vote::new_committed(3, 1);
     let ballot = Ballot {
@@ -266,7 +267,7 @@ pub fn frames() -> Vec<Bytes> {
         Request::Offer {
             vote,
             transfer: 7,
-            meta: Box::new(described()),
+            meta: Box::new(example_meta()),
             evidence: Bytes::from_static(b"evidence"),
         },
         Request::Chunk {

@@ -1,4 +1,4 @@
-//! How frames reach other members.
+//! The transport that carries frames to other members.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// Why a call got no reply.
+/// The reason why a call got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// No connection. Worth a pause before the next attempt.
+    /// There is no connection. The caller should pause before the next attempt.
     #[error("node {to} cannot be reached")]
     Unreachable {
         /// The called member.

@@ -16,12 +16,12 @@ pub const KIND_MEMBERSHIP: u16 = 1;
 /// The first kind for the application; lower ones are reserved for this crate.
 pub const KIND_APPLICATION: u16 = 16;
 
-/// What is proposed: a kind, and bytes that this crate does not interpret.
+/// The content of a proposal: a kind, and bytes that this crate does not interpret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Payload {
-    /// At least [`KIND_APPLICATION`].
+    /// The entry kind, which is at least [`KIND_APPLICATION`].
     pub kind: u16,
-    /// At most [`crate::limits::PAYLOAD_BYTES_MAX`].
+    /// The content, at most [`crate::limits::PAYLOAD_BYTES_MAX`] bytes.
     pub bytes: Bytes,
 }
 
@@ -59,8 +59,8 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 pub(crate) type Vote = openraft::impls::Vote<openraft::impls::leader_id_std::LeaderId<u64, u64>>;
 
-/// The candidate of a member that enters a term without voting. openraft would take a vote for the member itself as one
-/// in its own election.
+/// The placeholder candidate in the vote of a member that enters a term without voting. openraft would treat a vote for
+/// the member itself as a vote in its own election.
 pub(crate) const NOBODY: u64 = u64::MAX;
 
 pub(crate) type Membership = openraft::Membership<u64, ()>;
@@ -71,12 +71,12 @@ pub(crate) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>
 pub(crate) type RaftSnapshot = openraft::Snapshot<CommittedLeaderId<u64>, u64, (), crate::snapshot::SnapshotData>;
 pub(crate) type Raft = openraft::Raft<TypeConfig, crate::apply::StateAdapter>;
 
-/// The log id of `index` in `term`.
+/// Returns the log id of `index` in `term`.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::from(term), index)
 }
 
-/// The term of a log id.
+/// Returns the term of a log id.
 pub(crate) fn term_of(id: &LogId) -> u64 {
     *id.leader_id
 }

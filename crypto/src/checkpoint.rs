@@ -51,7 +51,7 @@ pub enum BadCheckpoint {
     /// The note is longer than allowed.
     #[error("the note has {found} bytes, more than {NOTE_BYTES_MAX}")]
     TooLong {
-        /// Bytes found.
+        /// The note's length in bytes.
         found: usize,
     },
     /// The note is not UTF-8, or has control characters other than newline.
@@ -87,7 +87,7 @@ pub enum BadCheckpoint {
 }
 
 impl Checkpoint {
-    /// A checkpoint without extensions. The origin names the log and its key.
+    /// Creates a checkpoint without extensions. The origin names the log and its key.
     ///
     /// # Errors
     /// [`BadCheckpoint::Origin`].
@@ -95,7 +95,7 @@ impl Checkpoint {
         Self::with_extensions(origin, size, root, vec![])
     }
 
-    /// A checkpoint with extension lines.
+    /// Creates a checkpoint with extension lines.
     ///
     /// # Errors
     /// [`BadCheckpoint::Origin`] or [`BadCheckpoint::Extension`].
@@ -122,31 +122,31 @@ impl Checkpoint {
         })
     }
 
-    /// The name of the log.
+    /// Returns the name of the log.
     #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
     }
 
-    /// The number of leaves.
+    /// Returns the number of leaves.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The root over them.
+    /// Returns the Merkle root of the leaves.
     #[must_use]
     pub fn root(&self) -> &Hash {
         &self.root
     }
 
-    /// The extension lines.
+    /// Returns the extension lines.
     #[must_use]
     pub fn extensions(&self) -> &[String] {
         &self.extensions
     }
 
-    /// The text that is signed.
+    /// Returns the text that is signed.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = format!("{}\n{}\n{}\n", self.origin, self.size, BASE64.encode(self.root));
@@ -157,7 +157,7 @@ impl Checkpoint {
         text
     }
 
-    /// The signed note; the key's name is the origin.
+    /// Signs the checkpoint and returns the note. The key's name is the origin.
     #[must_use]
     pub fn sign(&self, key: &Ed25519SigningKey) -> String {
         let text = self.text();
@@ -215,7 +215,7 @@ impl Checkpoint {
         Self::parse(text)
     }
 
-    /// Size and root.
+    /// Returns the tree's size and root.
     #[must_use]
     pub fn head(&self) -> TreeHead {
         TreeHead {
@@ -242,7 +242,7 @@ impl Checkpoint {
     }
 }
 
-/// The verifier key of C2SP signed-note, `name+id+key`, as other tools expect it.
+/// Returns the verifier key of C2SP signed-note, `name+id+key`, as other tools expect it.
 #[must_use]
 pub fn verifier_key(name: &str, key: &Ed25519VerifyingKey) -> String {
     let id = u32::from_be_bytes(key_id(name, key));
@@ -250,20 +250,20 @@ pub fn verifier_key(name: &str, key: &Ed25519VerifyingKey) -> String {
     format!("{name}+{id:08x}+{encoded}")
 }
 
-/// The id of the key of an origin.
+/// Returns the id of a log's key; `name` is the log's origin.
 #[must_use]
 pub fn key_id(name: &str, key: &Ed25519VerifyingKey) -> KeyId {
     key_id_of(name, ED25519, key)
 }
 
-/// The id of a key: the first four bytes of SHA-256(name ‖ newline ‖ algorithm ‖ key).
+/// Returns the id of a key: the first four bytes of SHA-256(name ‖ newline ‖ algorithm ‖ key).
 pub(crate) fn key_id_of(name: &str, algorithm: u8, key: &Ed25519VerifyingKey) -> KeyId {
     let hash = sha256(&[name.as_bytes(), b"\n", &[algorithm], key.as_bytes()].concat());
     let [a, b, c, d, ..] = hash;
     [a, b, c, d]
 }
 
-/// Whether `name` is a valid key name: not empty, without white space, plus signs and control characters.
+/// Returns whether `name` is a valid key name: not empty, without white space, plus signs and control characters.
 pub(crate) fn is_key_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '+' || is_control(c))
 }
@@ -324,8 +324,8 @@ mod tests {
 
     #[test]
     fn a_signed_checkpoint_comes_back() {
-        let with = Checkpoint::with_extensions(ORIGIN, 0, [0; 32], vec!["boot 7".to_owned()]).unwrap();
-        for checkpoint in [checkpoint(), with] {
+        let with_extension = Checkpoint::with_extensions(ORIGIN, 0, [0; 32], vec!["boot 7".to_owned()]).unwrap();
+        for checkpoint in [checkpoint(), with_extension] {
             assert_eq!(verify(&checkpoint.sign(&key(1))), Ok(checkpoint));
         }
     }

@@ -19,7 +19,7 @@ const HEADER_LABEL: &[u8] = b"symbolon/v1/header";
 const DEALING_LABEL: &[u8] = b"symbolon/v1/dealing";
 const RECORD_LABEL: &[u8] = b"symbolon/v1/record";
 
-/// The marks of the two ways in which fragments come about.
+/// The tag bytes that encode the two variants of [`Origin`].
 const ORIGIN_DEALER: u8 = 0x00;
 const ORIGIN_RESHARING: u8 = 0x01;
 
@@ -41,7 +41,7 @@ pub struct ValueContext<'a> {
 }
 
 impl ValueContext<'_> {
-    /// The hash of this context (vctx).
+    /// Returns the hash of this context (vctx).
     #[must_use]
     pub fn hash(&self) -> Hash {
         hash_enc(&[
@@ -57,12 +57,12 @@ impl ValueContext<'_> {
     }
 }
 
-/// How the fragments of one epoch came about.
+/// The way in which the fragments of one epoch were created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// This principal dealt them, with the value.
+    /// This principal dealt the fragments together with the value.
     Dealer(&'a Id),
-    /// The nodes of an earlier epoch made them from theirs, in one batch for many values.
+    /// The nodes of an earlier epoch derived the fragments from their own, in one batch for many values.
     Resharing(Resharing),
 }
 
@@ -71,7 +71,7 @@ pub enum Origin<'a> {
 pub struct Resharing {
     /// The log index at which the batch was formed.
     pub batch: u64,
-    /// Which attempt at it succeeded.
+    /// The number of the attempt that succeeded for this batch.
     pub attempt: u32,
 }
 
@@ -99,12 +99,12 @@ pub struct SharingContext<'a> {
     pub n: u16,
     /// The number of fragments that open the value.
     pub t: u16,
-    /// How the fragments came about.
+    /// The way in which the fragments were created.
     pub origin: Origin<'a>,
 }
 
 impl SharingContext<'_> {
-    /// The hash of this context (sctx).
+    /// Returns the hash of this context (sctx).
     #[must_use]
     pub fn hash(&self) -> Hash {
         hash_enc(&[
@@ -120,7 +120,8 @@ impl SharingContext<'_> {
     }
 }
 
-/// The header of a value: the data that a reader needs before decryption. It is authenticated with the ciphertext.
+/// Encodes the header of a value: the data that a reader needs before decryption. It is authenticated with the
+/// ciphertext.
 #[must_use]
 pub fn header(content_type: &str) -> Vec<u8> {
     enc(&[
@@ -134,22 +135,22 @@ pub fn header(content_type: &str) -> Vec<u8> {
 /// The header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadHeader {
-    /// It is longer than allowed.
+    /// The header is longer than allowed.
     #[error("the header has {found} bytes, more than {HEADER_BYTES_MAX}")]
     TooLong {
-        /// Bytes found.
+        /// The header's length in bytes.
         found: usize,
     },
-    /// It is not a sequence of encoded fields.
+    /// The header is not a sequence of encoded fields.
     #[error("the header is no encoding of its fields: {0}")]
     Encoding(#[from] BadEncoding),
     /// The label is not that of a header.
     #[error("the header does not begin with its label")]
     Label,
-    /// A later version wrote the header, or it is damaged.
+    /// The suite is unknown: a later version wrote the header, or it is damaged.
     #[error("suite {0} is not known here; a newer version may be needed")]
     UnknownSuite(u16),
-    /// A later version wrote the header, or it is damaged.
+    /// The padding rule is unknown: a later version wrote the header, or it is damaged.
     #[error("padding rule {0} is not known here; a newer version may be needed")]
     UnknownPaddingRule(u16),
     /// The content type is not UTF-8.
@@ -158,12 +159,12 @@ pub enum BadHeader {
     /// The content type is longer than allowed.
     #[error("the content type has {found} bytes, more than {CONTENT_TYPE_BYTES_MAX}")]
     ContentTypeTooLong {
-        /// Bytes found.
+        /// The content type's length in bytes.
         found: usize,
     },
 }
 
-/// The content type in a header.
+/// Parses a header and returns its content type.
 ///
 /// # Errors
 /// [`BadHeader`], for any bytes that [`header`] cannot produce.
@@ -193,7 +194,7 @@ pub fn parse_header(bytes: &[u8]) -> Result<&str, BadHeader> {
     std::str::from_utf8(content_type).map_err(|_| BadHeader::ContentTypeNotUtf8)
 }
 
-/// The dealing digest (dd), over all public data of a dealing. Every fragment key depends on it.
+/// Returns the dealing digest (dd), over all public data of a dealing. Every fragment key depends on it.
 #[must_use]
 pub fn dealing_digest(
     sctx: &Hash,
@@ -214,7 +215,7 @@ pub fn dealing_digest(
     ])
 }
 
-/// The record hash, which nodes sign when they release a fragment.
+/// Returns the record hash, which nodes sign when they release a fragment.
 #[must_use]
 pub fn record_hash(vctx: &Hash, sctx: &Hash, dd: &Hash) -> Hash {
     hash_enc(&[RECORD_LABEL, vctx, sctx, dd])

@@ -21,28 +21,28 @@ use crate::{
 /// The algorithm byte of a cosignature in key ids (C2SP signed-note, "Signature types").
 const COSIGNATURE_V1: u8 = 0x04;
 
-/// The time in front of the signature, in bytes.
+/// The size of the timestamp in front of the signature, in bytes.
 const TIME_BYTES: usize = 8;
 
 /// A valid cosignature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cosigned {
-    /// When the witness signed, by its clock, seconds since 1970.
+    /// The time at which the witness signed, by its own clock, in seconds since 1970.
     pub time_s: u64,
 }
 
-/// The key id of a witness's cosignatures.
+/// Returns the key id of a witness's cosignatures.
 #[must_use]
 pub fn cosigner_id(name: &str, key: &Ed25519VerifyingKey) -> KeyId {
     key_id_of(name, COSIGNATURE_V1, key)
 }
 
-fn message(text: &str, time_s: u64) -> String {
+fn signed_message(text: &str, time_s: u64) -> String {
     format!("cosignature/v1\ntime {time_s}\n{text}")
 }
 
-/// The signature line, with its newline, of the witness `name` for `note`. The caller must have checked the note, and
-/// must remember it.
+/// Cosigns `note` as the witness `name`, and returns the signature line with its newline. The caller must have checked
+/// the note, and must remember it.
 ///
 /// # Errors
 /// [`BadCheckpoint`] if `note` or `name` is invalid.
@@ -53,7 +53,7 @@ pub fn cosign(note: &[u8], name: &str, time_s: u64, key: &Ed25519SigningKey) -> 
     let (text, _) = split_note(note)?;
     let mut bytes = cosigner_id(name, &key.verifying_key()).to_vec();
     bytes.extend_from_slice(&time_s.to_be_bytes());
-    bytes.extend_from_slice(&key.sign(message(text, time_s).as_bytes()));
+    bytes.extend_from_slice(&key.sign(signed_message(text, time_s).as_bytes()));
     Ok(format!("{SIGNATURE_MARK}{name} {}\n", BASE64.encode(bytes)))
 }
 
@@ -70,8 +70,8 @@ pub fn verify_cosignature(
     let (text, lines) = split_note(note)?;
     let id = cosigner_id(name, key);
     for line in lines.lines() {
-        let (found, found_id, bytes) = parse_signature(line)?;
-        if found != name || found_id != id {
+        let (signer, signer_id, bytes) = parse_signature(line)?;
+        if signer != name || signer_id != id {
             continue;
         }
         let (time, signature) = bytes
@@ -80,7 +80,7 @@ pub fn verify_cosignature(
         let signature = signature.try_into().map_err(|_| BadCheckpoint::BadSignature)?;
         let time_s = u64::from_be_bytes(*time);
         verify
-            .ed25519(key, message(text, time_s).as_bytes(), signature)
+            .ed25519(key, signed_message(text, time_s).as_bytes(), signature)
             .map_err(|_| BadCheckpoint::BadSignature)?;
         return Ok(Cosigned { time_s });
     }
@@ -100,7 +100,8 @@ pub fn attach(note: &str, line: &str) -> Result<String, BadCheckpoint> {
     Ok(note)
 }
 
-/// The names and key ids of all signers of a note, unverified: the caller uses them to find the keys to verify with.
+/// Returns the names and key ids of all signers of a note, unverified: the caller uses them to find the keys to verify
+/// with.
 ///
 /// # Errors
 /// [`BadCheckpoint`] if a line is malformed.

@@ -21,7 +21,7 @@ pub fn enc(fields: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// SHA-256 of `enc(fields)`, without building the encoding.
+/// Returns SHA-256 of `enc(fields)`, without building the encoding.
 #[must_use]
 pub fn hash_enc(fields: &[&[u8]]) -> Hash {
     let mut hasher = Sha256::new();
@@ -29,7 +29,7 @@ pub fn hash_enc(fields: &[&[u8]]) -> Hash {
     hasher.finalize().into()
 }
 
-/// SHA-256 of `bytes`.
+/// Returns SHA-256 of `bytes`.
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> Hash {
     Sha256::digest(bytes).into()
@@ -60,26 +60,26 @@ impl fmt::Debug for Hex<'_> {
 /// The encoding is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadEncoding {
-    /// It ends inside a length or a field.
+    /// The encoding ends inside a length or a field.
     #[error("the encoding is cut short")]
     Truncated,
     /// Bytes follow the last field.
     #[error("{count} bytes follow the last field of the encoding")]
     TrailingBytes {
-        /// How many.
+        /// The number of trailing bytes.
         count: usize,
     },
     /// A field of fixed size has the wrong size.
     #[error("a field has {found} bytes where {expected} belong")]
     FieldLength {
-        /// Bytes expected.
+        /// The expected size in bytes.
         expected: usize,
-        /// Bytes found.
+        /// The actual size in bytes.
         found: usize,
     },
 }
 
-/// Decodes field by field. Accepts only the output of [`enc`].
+/// A decoder that reads field by field. It accepts only the output of [`enc`].
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// The next field.
+    /// Reads the next field.
     ///
     /// # Errors
     /// [`BadEncoding::Truncated`].
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
         Ok(field)
     }
 
-    /// The next field, of exactly `N` bytes.
+    /// Reads the next field, which must have exactly `N` bytes.
     ///
     /// # Errors
     /// [`BadEncoding::Truncated`] or [`BadEncoding::FieldLength`].
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The next field, a u16.
+    /// Reads the next field as a u16.
     ///
     /// # Errors
     /// As [`Reader::array`].
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
         self.array().map(|bytes| u16::from_be_bytes(*bytes))
     }
 
-    /// The next field, a u64.
+    /// Reads the next field as a u64.
     ///
     /// # Errors
     /// As [`Reader::array`].
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         self.array().map(|bytes| u64::from_be_bytes(*bytes))
     }
 
-    /// Ends the reading; no bytes may be left.
+    /// Checks that no bytes are left.
     ///
     /// # Errors
     /// [`BadEncoding::TrailingBytes`].

@@ -32,8 +32,8 @@ const MASK_LABEL: &[u8] = b"symbolon/v1/hedge/mask";
 const BLINDING_LABEL: &[u8] = b"symbolon/v1/hedge/blinding";
 const ENCAPSULATION_LABEL: &[u8] = b"symbolon/v1/hedge/encapsulation";
 
-/// A dealer's hedge: its client secret, which is created and stored with its identity, and the number of seeds drawn in
-/// this process.
+/// A dealer's inputs for hedged randomness: its client secret, which is created and stored with its identity, and the
+/// number of seeds drawn in this process.
 #[derive(Debug)]
 pub struct Hedge {
     client_secret: Secret<32>,
@@ -41,7 +41,7 @@ pub struct Hedge {
 }
 
 impl Hedge {
-    /// A hedge whose counter starts at zero. Each process must create only one per identity.
+    /// Creates a hedge whose counter starts at zero. Each process must create only one per identity.
     #[must_use]
     pub fn new(client_secret: Secret<32>) -> Self {
         Self {
@@ -50,11 +50,11 @@ impl Hedge {
         }
     }
 
-    fn count(&self) -> [u8; 8] {
+    fn next_counter(&self) -> [u8; 8] {
         self.counter.fetch_add(1, Ordering::Relaxed).to_be_bytes()
     }
 
-    /// The seed of one write.
+    /// Returns the seed of one write.
     pub(crate) fn value_seed(
         &self,
         rng: &mut (impl CryptoRng + ?Sized),
@@ -63,7 +63,7 @@ impl Hedge {
         secret: &Id,
         version: u64,
     ) -> Seed {
-        let (random, counter) = (Secret::<32>::random(rng), self.count());
+        let (random, counter) = (Secret::<32>::random(rng), self.next_counter());
         let value_hash = Zeroizing::new(sha256(value));
         Seed(Prk::extract_enc(
             WRITE_LABEL,
@@ -79,9 +79,9 @@ impl Hedge {
         ))
     }
 
-    /// The seed of one sealing session.
+    /// Returns the seed of one sealing session.
     pub(crate) fn session_seed(&self, rng: &mut (impl CryptoRng + ?Sized), scope: &SessionScope) -> Seed {
-        let (random, counter) = (Secret::<32>::random(rng), self.count());
+        let (random, counter) = (Secret::<32>::random(rng), self.next_counter());
         Seed(Prk::extract_enc(
             SESSION_LABEL,
             &[
@@ -105,33 +105,33 @@ impl Seed {
         *self.0.expand::<32>(&[WRITE_NONCE_LABEL]).expose()
     }
 
-    /// f(0), the scalar from which the data key is derived: the same for every sharing of one value.
+    /// Derives f(0), the scalar from which the data key is derived. It is the same for every sharing of one value.
     pub(crate) fn secret(&self, vctx: &Hash, header_hash: &Hash) -> Zeroizing<Scalar> {
         self.scalar(&[SECRET_LABEL, vctx, header_hash])
     }
 
-    /// The k-th coefficient of f, k ≥ 1.
+    /// Returns the k-th coefficient of f, k ≥ 1.
     pub(crate) fn coefficient(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[COEFFICIENT_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
 
-    /// The k-th coefficient of the masking polynomial b, k ≥ 0.
+    /// Returns the k-th coefficient of the masking polynomial b, k ≥ 0.
     pub(crate) fn mask(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[MASK_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
 
-    /// The k-th coefficient of the blinding polynomial g, k ≥ 0.
+    /// Returns the k-th coefficient of the blinding polynomial g, k ≥ 0.
     pub(crate) fn blinding(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[BLINDING_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
 
-    /// The randomness of one X-Wing encapsulation: 32 bytes for ML-KEM, 32 for X25519.
+    /// Returns the randomness of one X-Wing encapsulation: 32 bytes for ML-KEM, 32 for X25519.
     pub(crate) fn encapsulation(&self, index: u16, public_key: &[u8]) -> Secret<64> {
         self.0
             .expand_enc(&[ENCAPSULATION_LABEL, &index.to_be_bytes(), &sha256(public_key)])
     }
 
-    /// 48 bytes reduced mod q: within 2^-128 of uniform, zero included.
+    /// Derives a scalar from 48 bytes reduced mod q. It is within 2^-128 of uniform, zero included.
     fn scalar(&self, info: &[&[u8]]) -> Zeroizing<Scalar> {
         scalar::reduce_wide(&self.0.expand_enc(info))
     }
@@ -167,7 +167,7 @@ mod tests {
     fn every_input_of_the_seed_changes_it_though_the_generator_repeats() {
         let other_secret = Hedge::new(Secret::fill(|b| b.fill(2)));
         let counted = hedge();
-        counted.count();
+        counted.next_counter();
         let seeds = [
             hedge().value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),
             other_secret.value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),

@@ -10,7 +10,7 @@ use crate::{enc, secret::Secret};
 pub(crate) struct Prk(Hkdf<Sha256>);
 
 impl Prk {
-    /// HKDF-Extract of `salt` and the concatenation of `ikm`.
+    /// Runs HKDF-Extract on `salt` and the concatenation of `ikm`.
     pub(crate) fn extract(salt: &[u8], ikm: &[&[u8]]) -> Self {
         let mut extract = HkdfExtract::<Sha256>::new(Some(salt));
         for part in ikm {
@@ -19,7 +19,7 @@ impl Prk {
         Self::finish(extract)
     }
 
-    /// HKDF-Extract of `salt` and `enc(ikm)`, without building the encoding in a buffer.
+    /// Runs HKDF-Extract on `salt` and `enc(ikm)`, without building the encoding in a buffer.
     pub(crate) fn extract_enc(salt: &[u8], ikm: &[&[u8]]) -> Self {
         let mut extract = HkdfExtract::<Sha256>::new(Some(salt));
         enc::each_part(ikm, |part| extract.input_ikm(part));
@@ -41,7 +41,7 @@ impl Prk {
         Self(Hkdf::from_prk(key.expose()).expect("a key of 32 bytes"))
     }
 
-    /// HKDF-Expand with the concatenation of `info`.
+    /// Runs HKDF-Expand with the concatenation of `info`.
     pub(crate) fn expand<const N: usize>(&self, info: &[&[u8]]) -> Secret<N> {
         const { assert!(N <= 255 * 32, "HKDF-SHA-256 gives at most 255 blocks") };
         #[expect(
@@ -51,7 +51,7 @@ impl Prk {
         Secret::fill(|out| self.0.expand_multi_info(info, out).expect("a short output"))
     }
 
-    /// HKDF-Expand with `enc(info)`.
+    /// Runs HKDF-Expand with `enc(info)`.
     pub(crate) fn expand_enc<const N: usize>(&self, info: &[&[u8]]) -> Secret<N> {
         self.expand(&[&enc::enc(info)])
     }

@@ -2,7 +2,8 @@
 
 use crate::padme;
 
-/// The only suite (docs/specs/fragment.md). Every stored object names its suite; an unknown suite is refused.
+/// The id of the only cryptographic suite (docs/specs/fragment.md). Every stored object names its suite; an unknown
+/// suite is refused.
 pub const SUITE: u16 = 1;
 
 /// The only padding rule: Padmé with a floor of [`PADDED_BYTES_MIN`].
@@ -18,7 +19,7 @@ pub const PADDED_BYTES_MIN: usize = 256;
 /// The longest padded value, in bytes: a value of [`VALUE_BYTES_MAX`] with its length prefix, padded.
 pub const PADDED_BYTES_MAX: usize = padme::padded_len(padme::LENGTH_BYTES + VALUE_BYTES_MAX);
 
-/// An AES-GCM tag, in bytes.
+/// The size of an AES-GCM tag, in bytes.
 pub const TAG_BYTES: usize = 16;
 
 /// The longest ciphertext of a value, in bytes.
@@ -30,18 +31,18 @@ pub const CONTENT_TYPE_BYTES_MAX: usize = 1024;
 /// The longest header, in bytes: its label, suite, padding rule and content type, each with a length.
 pub const HEADER_BYTES_MAX: usize = 4 * 4 + 18 + 2 + 2 + CONTENT_TYPE_BYTES_MAX;
 
-/// A fragment in the clear: the scalar s_i and the blinding γ_i.
+/// The size of a plaintext fragment, in bytes: the scalar s_i and the blinding γ_i.
 pub const FRAGMENT_BYTES: usize = 64;
 
-/// A sealed fragment: its bytes and a tag.
+/// The size of a sealed fragment, in bytes: the fragment and a tag.
 pub const SEALED_FRAGMENT_BYTES: usize = FRAGMENT_BYTES + TAG_BYTES;
 
 /// The allowed numbers of fragment holders in a roster. They are odd, so that t = ⌊n/2⌋+1 is also the smallest
 /// majority.
 pub const HOLDERS: [u16; 3] = [3, 5, 7];
 
-/// The most dealings under one sealing session: it limits how many fragments a leaked session exposes, and how much
-/// `state` stores for a session.
+/// The maximum number of dealings under one sealing session. It limits how many fragments a leaked session exposes, and
+/// how much `state` stores for a session.
 pub const SESSION_DEALINGS_MAX: u32 = 4_096;
 
 /// The longest Merkle proof that is checked, in hashes: a tree has fewer than 2^63 leaves, and a consistency proof may

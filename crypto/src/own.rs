@@ -27,7 +27,7 @@ const STATE_LABEL: &[u8] = b"symbolon/v1/state-key";
 /// A key of 32 bytes wrapped by another (RFC 3394).
 pub type WrappedKey = [u8; 40];
 
-/// The key of one own fragment, derived from the epoch storage key E_e. It encrypts only that fragment, as dd
+/// Returns the key of one own fragment, derived from the epoch storage key E_e. It encrypts only that fragment, as dd
 /// determines the plaintext.
 fn own_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash) -> Secret<32> {
     #[cfg(feature = "sabotage")]
@@ -67,12 +67,14 @@ pub fn open_own_fragment(
     open_fragment(aead, &own_fragment_key(epoch_storage_key, sctx, dd), dd, sealed)
 }
 
-/// The key of a repaired fragment that no commitment proves. Another repair may give another fragment, so each session has its own.
+/// Derives the key of a repaired fragment that no commitment proves. Another repair may give another fragment, so each
+/// session has its own key.
 fn unproven_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash, session: &Hash) -> Secret<32> {
     Prk::from_key(epoch_storage_key).expand_enc(&[UNPROVEN_FRAGMENT_LABEL, sctx, dd, session])
 }
 
-/// Seals a repaired fragment that no commitment proves. `session` is that of the repair, which gives one fragment only.
+/// Seals a repaired fragment that no commitment proves. `session` is the id of the repair session, which yields only
+/// one fragment.
 ///
 /// # Errors
 /// [`SealError`] if the library fails.
@@ -87,7 +89,7 @@ pub fn seal_unproven_fragment(
     seal_fragment(aead, &key, dd, fragment)
 }
 
-/// Opens what [`seal_unproven_fragment`] made.
+/// Opens a fragment that [`seal_unproven_fragment`] sealed.
 ///
 /// # Errors
 /// As [`open_own_fragment`].
@@ -102,8 +104,8 @@ pub fn open_unproven_fragment(
     open_fragment(aead, &key, dd, sealed)
 }
 
-/// The key encryption key (KEK), from the token's part and the operators' part. In mode `token`, `y` is `None` and the
-/// generation is 0.
+/// Derives the key encryption key (KEK) from the HSM token's part and the operators' part. In mode `token`, `y` is
+/// `None` and the generation is 0.
 #[must_use]
 pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16, generation: u64) -> Secret<32> {
     let y: &[u8] = y.map_or(&[], |y| y.expose());

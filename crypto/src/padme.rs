@@ -8,16 +8,16 @@ use crate::{
     secret::SecretBytes,
 };
 
-/// The length prefix, in bytes.
+/// The size of the length prefix, in bytes.
 pub const LENGTH_BYTES: usize = 4;
 
 /// The value is too long to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the value has {value_bytes} bytes, more than the {value_bytes_max} allowed; store a reference to it instead")]
 pub struct ValueTooLong {
-    /// Bytes of the value.
+    /// The value's length in bytes.
     pub value_bytes: usize,
-    /// Bytes allowed.
+    /// The maximum length in bytes.
     pub value_bytes_max: usize,
 }
 
@@ -32,7 +32,7 @@ pub enum BadPadding {
     NotZero,
 }
 
-/// The padded size of a body of `len` bytes (the value and [`LENGTH_BYTES`]).
+/// Returns the padded size of a body of `len` bytes (the value and [`LENGTH_BYTES`]).
 #[must_use]
 pub const fn padded_len(len: usize) -> usize {
     let size = if len < PADDED_BYTES_MIN { PADDED_BYTES_MIN } else { len };
@@ -42,7 +42,7 @@ pub const fn padded_len(len: usize) -> usize {
     (size + mask) & !mask
 }
 
-/// Whether `len` is a valid padded size.
+/// Returns whether `len` is a valid padded size.
 #[must_use]
 pub const fn is_padme_size(len: usize) -> bool {
     len >= PADDED_BYTES_MIN && padded_len(len) == len

@@ -24,10 +24,10 @@ const SESSION_LABEL: &[u8] = b"symbolon/v1/session";
 const FRAGMENT_SESSION_LABEL: &[u8] = b"symbolon/v1/fragment-session";
 const FRAGMENT_LABEL: &[u8] = b"symbolon/v1/fragment";
 
-/// An X-Wing public key, in bytes.
+/// The size of an X-Wing public key, in bytes.
 pub const SEALING_PUBLIC_KEY_BYTES: usize = x_wing::ENCAPSULATION_KEY_SIZE;
 
-/// An X-Wing ciphertext, in bytes.
+/// The size of an X-Wing ciphertext, in bytes.
 pub const SEALING_CIPHERTEXT_BYTES: usize = x_wing::CIPHERTEXT_SIZE;
 
 /// An X-Wing ciphertext: ML-KEM-768's 1,088 bytes and X25519's 32.
@@ -54,7 +54,7 @@ impl SealingPublicKey {
         Ok(Self(Box::new(key)))
     }
 
-    /// The 1,216 bytes.
+    /// Returns the key's 1,216 bytes.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; SEALING_PUBLIC_KEY_BYTES] {
         self.0.to_bytes().into()
@@ -82,7 +82,7 @@ pub struct SealingKeyPair {
 }
 
 impl SealingKeyPair {
-    /// The key pair of a seed.
+    /// Derives the key pair from a seed.
     #[must_use]
     pub fn from_seed(seed: &Secret<32>) -> Self {
         Self {
@@ -90,14 +90,14 @@ impl SealingKeyPair {
         }
     }
 
-    /// The public key.
+    /// Returns the public key.
     #[must_use]
     pub fn public_key(&self) -> SealingPublicKey {
         SealingPublicKey(Box::new(self.key.encapsulation_key().clone()))
     }
 
-    /// The shared secret of a session with this node. This never fails: for a ciphertext that was made for another key
-    /// it returns a secret that nobody else has (FIPS 203, 6.3), and the fragment's tag then fails.
+    /// Returns the shared secret of a session with this node. This never fails: for a ciphertext that was made for
+    /// another key it returns a secret that nobody else has (FIPS 203, 6.3), and the fragment's tag then fails.
     #[must_use]
     pub fn decapsulate(&self, ciphertext: &SealingCiphertext) -> Secret<32> {
         let mut shared = self.key.decapsulate(ciphertext.into());
@@ -126,7 +126,7 @@ pub struct SessionScope {
     pub roster_hash: Hash,
 }
 
-/// The id of a session. Every node computes it from the ciphertexts, in ascending order of node index.
+/// Returns the id of a session. Every node computes it from the ciphertexts, in ascending order of node index.
 #[must_use]
 pub fn session_id(scope: &SessionScope, ciphertexts: &[SealingCiphertext]) -> Hash {
     let epoch = scope.epoch.to_be_bytes();
@@ -136,7 +136,7 @@ pub fn session_id(scope: &SessionScope, ciphertexts: &[SealingCiphertext]) -> Ha
     hash_enc(&fields)
 }
 
-/// K_i: the key of one fragment of one dealing, from the shared secret of a session.
+/// Derives K_i, the key of one fragment of one dealing, from the shared secret of a session.
 #[must_use]
 pub fn fragment_key(shared: &Secret<32>, session: &Hash, dd: &Hash, index: u16) -> Secret<32> {
     Prk::extract(FRAGMENT_SESSION_LABEL, &[shared.expose()]).expand_enc(&[
@@ -200,25 +200,25 @@ impl SealingSession {
         })
     }
 
-    /// The scope of the session.
+    /// Returns the scope of the session.
     #[must_use]
     pub fn scope(&self) -> &SessionScope {
         &self.scope
     }
 
-    /// Its id.
+    /// Returns the session's id.
     #[must_use]
     pub fn id(&self) -> &Hash {
         &self.id
     }
 
-    /// The indices of its nodes, ascending.
+    /// Returns the indices of the session's nodes, ascending.
     #[must_use]
     pub fn indices(&self) -> &[u16] {
         &self.indices
     }
 
-    /// One ciphertext per node, in the order of [`SealingSession::indices`].
+    /// Returns one ciphertext per node, in the order of [`SealingSession::indices`].
     #[must_use]
     pub fn ciphertexts(&self) -> &[SealingCiphertext] {
         &self.ciphertexts
@@ -345,13 +345,13 @@ mod tests {
         let key = pair(1).public_key();
         let hedge = Hedge::new(Secret::fill(|b| b.fill(1)));
         for (indices, culprit) in [([0, 1], 0), ([1, 1], 1), ([2, 1], 1)] {
-            let made = SealingSession::create(
+            let result = SealingSession::create(
                 &mut ChaCha20Rng::seed_from_u64(1),
                 &hedge,
                 scope(),
                 &indices.map(|index| (index, &key)),
             );
-            assert_eq!(made.unwrap_err(), SessionError::IndexOrder { index: culprit });
+            assert_eq!(result.unwrap_err(), SessionError::IndexOrder { index: culprit });
         }
     }
 

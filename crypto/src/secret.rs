@@ -86,13 +86,13 @@ use subtle::ConstantTimeEq;
 use thiserror::Error;
 use zeroize::Zeroize;
 
-/// The bytes for a secret do not have its length.
+/// The bytes given for a secret have the wrong length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a secret of {expected} bytes was given {found}")]
 pub struct WrongLength {
-    /// Bytes expected.
+    /// The expected length in bytes.
     pub expected: usize,
-    /// Bytes found.
+    /// The actual length in bytes.
     pub found: usize,
 }
 
@@ -108,23 +108,24 @@ impl<const N: usize> Secret<N> {
         secret
     }
 
-    /// As [`Secret::fill`], for a `write` that may fail. On failure the bytes that it wrote are wiped.
+    /// Creates a secret as [`Secret::fill`] does, for a `write` that may fail. On failure the bytes that it wrote are
+    /// wiped.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// Any error of `write`.
     pub fn try_fill<E>(write: impl FnOnce(&mut [u8; N]) -> Result<(), E>) -> Result<Self, E> {
         let mut secret = Self(Box::new([0; N]));
         write(&mut secret.0)?;
         Ok(secret)
     }
 
-    /// `N` random bytes.
+    /// Creates a secret of `N` random bytes.
     #[must_use]
     pub fn random(rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         Self::fill(|bytes| rng.fill_bytes(bytes))
     }
 
-    /// A copy of `bytes`; the caller must wipe the original.
+    /// Creates a secret from a copy of `bytes`; the caller must wipe the original.
     ///
     /// # Errors
     /// [`WrongLength`].
@@ -139,13 +140,13 @@ impl<const N: usize> Secret<N> {
         })
     }
 
-    /// The bytes. The caller must wipe every copy.
+    /// Returns the bytes. The caller must wipe every copy.
     #[must_use]
     pub fn expose(&self) -> &[u8; N] {
         &self.0
     }
 
-    /// Whether both have the same bytes; the time does not depend on the bytes.
+    /// Returns whether both secrets have the same bytes, in constant time.
     #[must_use]
     pub fn ct_eq(&self, other: &Self) -> bool {
         self.0.as_slice().ct_eq(other.0.as_slice()).into()
@@ -174,7 +175,7 @@ impl SecretBytes {
         Self(bytes)
     }
 
-    /// A copy of `bytes`; the caller must wipe the original.
+    /// Creates a secret from a copy of `bytes`; the caller must wipe the original.
     #[must_use]
     pub fn copy_from(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
@@ -188,25 +189,25 @@ impl SecretBytes {
         secret
     }
 
-    /// The bytes. The caller must wipe every copy.
+    /// Returns the bytes. The caller must wipe every copy.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
 
-    /// The number of bytes.
+    /// Returns the number of bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has no bytes.
+    /// Returns whether the secret has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether both have the same bytes; the time does not depend on the bytes (but on the lengths).
+    /// Returns whether both secrets have the same bytes. The time depends on the lengths, but not on the bytes.
     #[must_use]
     pub fn ct_eq(&self, other: &Self) -> bool {
         self.0.as_slice().ct_eq(other.0.as_slice()).into()

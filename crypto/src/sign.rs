@@ -37,7 +37,7 @@ pub struct SignError;
 /// The key is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadKey {
-    /// It does not have the only accepted form: a named curve, an uncompressed point, no bytes after it.
+    /// The key does not have the only accepted form: a named curve, an uncompressed point, no bytes after it.
     #[error("the key is not the canonical SubjectPublicKeyInfo of its algorithm")]
     NotCanonical,
     /// The coordinates are not those of a point of the curve.
@@ -57,17 +57,17 @@ const P256_SPKI_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce,
     0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
 ];
-/// An uncompressed SEC1 point, 04 ‖ X ‖ Y, which follows the prefix.
+/// The size of the uncompressed SEC1 point, 04 ‖ X ‖ Y, that follows the prefix.
 const P256_POINT_BYTES: usize = 65;
 const SEC1_UNCOMPRESSED: u8 = 0x04;
 
-/// A P-256 SubjectPublicKeyInfo, in bytes.
+/// The size of a P-256 SubjectPublicKeyInfo, in bytes.
 pub const P256_SPKI_BYTES: usize = P256_SPKI_PREFIX.len() + P256_POINT_BYTES;
 
 /// The prefix of an Ed25519 SubjectPublicKeyInfo (RFC 8410); the 32 bytes of the key follow it.
 const ED25519_SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// An Ed25519 SubjectPublicKeyInfo, in bytes.
+/// The size of an Ed25519 SubjectPublicKeyInfo, in bytes.
 pub const ED25519_SPKI_BYTES: usize = ED25519_SPKI_PREFIX.len() + 32;
 
 /// ⌊q/2⌋ for the order q of P-256.
@@ -76,8 +76,8 @@ const HALF_ORDER: [u8; 32] = [
     0x56, 0xd3, 0x8b, 0xcf, 0x42, 0x79, 0xdc, 0xe5, 0x61, 0x7e, 0x31, 0x92, 0xa8,
 ];
 
-/// Whether s ≤ ⌊q/2⌋. A signature with high s is always refused: otherwise each signature would have a second valid
-/// form.
+/// Returns whether s ≤ ⌊q/2⌋. A signature with high s is always refused: otherwise each signature would have a second
+/// valid form.
 #[must_use]
 pub fn is_low_s(signature: &P256Signature) -> bool {
     let (_, s) = signature.split_at(32);
@@ -124,20 +124,20 @@ impl VerifyingKey {
         Self::parse(&[P256_SPKI_PREFIX.as_slice(), point].concat())
     }
 
-    /// The DER SubjectPublicKeyInfo.
+    /// Returns the DER SubjectPublicKeyInfo.
     #[must_use]
     pub fn spki(&self) -> &[u8; P256_SPKI_BYTES] {
         &self.spki
     }
 
-    /// The uncompressed SEC1 point, 65 bytes.
+    /// Returns the uncompressed SEC1 point, 65 bytes.
     #[must_use]
     pub fn sec1(&self) -> &[u8] {
         let (_, sec1) = self.spki.split_at(P256_SPKI_PREFIX.len());
         sec1
     }
 
-    /// SHA-256 of the SubjectPublicKeyInfo; for a client's certificate this is the "client key".
+    /// Returns SHA-256 of the SubjectPublicKeyInfo; for a client's certificate this is the "client key".
     #[must_use]
     pub fn fingerprint(&self) -> Hash {
         sha256(&self.spki)
@@ -184,7 +184,7 @@ pub trait Sign {
     /// As [`Sign::sign`].
     fn sign_digest(&self, digest: &Hash) -> Result<P256Signature, SignError>;
 
-    /// The public key that verifies its signatures.
+    /// Returns the public key that verifies its signatures.
     fn verifying_key(&self) -> &VerifyingKey;
 }
 
@@ -201,17 +201,17 @@ impl SigningKey {
         Self::from_key(p256::ecdsa::SigningKey::generate_from_rng(rng))
     }
 
-    /// The key with this scalar.
+    /// Creates the key with this private scalar.
     ///
     /// # Errors
-    /// [`BadKey::NotPkcs8`] for 0, and for numbers that are no scalar.
+    /// [`BadKey::NotPkcs8`] for 0, and for numbers that are not a valid scalar.
     pub fn from_scalar(scalar: &Secret<32>) -> Result<Self, BadKey> {
         p256::ecdsa::SigningKey::from_slice(scalar.expose())
             .map(Self::from_key)
             .map_err(|_| BadKey::NotPkcs8)
     }
 
-    /// Its scalar, for an invitation, which has to be short.
+    /// Returns the private scalar, for use in an invitation, which has to be short.
     #[must_use]
     pub fn to_scalar(&self) -> Secret<32> {
         let mut bytes = self.key.to_bytes();
@@ -230,7 +230,7 @@ impl SigningKey {
             .map_err(|_| BadKey::NotPkcs8)
     }
 
-    /// The PKCS#8 document of this key, its public key included.
+    /// Returns the PKCS#8 document of this key, its public key included.
     ///
     /// # Errors
     /// [`BadKey::NotPkcs8`] if the encoder fails, which is not known to happen for any key.
@@ -239,7 +239,7 @@ impl SigningKey {
         Ok(SecretBytes::copy_from(document.as_bytes()))
     }
 
-    /// The public key that verifies its signatures.
+    /// Returns the public key that verifies its signatures.
     #[must_use]
     pub fn verifying_key(&self) -> &VerifyingKey {
         &self.verifying
@@ -262,12 +262,12 @@ impl SigningKey {
         signature.normalize_s().to_bytes().into()
     }
 
-    /// The private scalar, to open numbers that were sealed to this key (`unseal`).
+    /// Returns the private scalar, to open numbers that were sealed to this key (`unseal`).
     pub(crate) fn private_scalar(&self) -> zeroize::Zeroizing<p256::Scalar> {
         zeroize::Zeroizing::new(*self.key.as_nonzero_scalar().as_ref())
     }
 
-    /// The private scalar, to import the key into another provider.
+    /// Returns the private scalar, to import the key into another provider.
     #[cfg(feature = "aws-lc")]
     pub(crate) fn scalar(&self) -> Secret<32> {
         use zeroize::Zeroize;
@@ -337,13 +337,13 @@ impl Ed25519VerifyingKey {
         Self::from_bytes(key.try_into().map_err(|_| BadKey::NotCanonical)?)
     }
 
-    /// The 32 bytes of RFC 8032.
+    /// Returns the 32 bytes of RFC 8032.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         self.key.as_bytes()
     }
 
-    /// The DER SubjectPublicKeyInfo.
+    /// Returns the DER SubjectPublicKeyInfo.
     #[must_use]
     pub fn spki(&self) -> [u8; ED25519_SPKI_BYTES] {
         let mut spki = [0; ED25519_SPKI_BYTES];
@@ -378,7 +378,7 @@ impl Ed25519SigningKey {
         Self::from_seed(&Secret::random(rng))
     }
 
-    /// The key of a seed (RFC 8032, 5.1.5).
+    /// Derives the key from a seed (RFC 8032, 5.1.5).
     #[must_use]
     pub fn from_seed(seed: &Secret<32>) -> Self {
         Self {
@@ -386,7 +386,7 @@ impl Ed25519SigningKey {
         }
     }
 
-    /// The public key that verifies its signatures.
+    /// Returns the public key that verifies its signatures.
     #[must_use]
     pub fn verifying_key(&self) -> Ed25519VerifyingKey {
         Ed25519VerifyingKey {
@@ -427,9 +427,9 @@ mod tests {
             VerifyingKey::from_sec1(parsed.sec1().try_into().unwrap()).unwrap(),
             parsed
         );
-        let again = SigningKey::from_pkcs8_der(key.to_pkcs8_der().unwrap().expose()).unwrap();
-        assert_eq!(again.verifying_key(), key.verifying_key());
-        assert_eq!(again.sign(b"m"), key.sign(b"m"));
+        let reloaded = SigningKey::from_pkcs8_der(key.to_pkcs8_der().unwrap().expose()).unwrap();
+        assert_eq!(reloaded.verifying_key(), key.verifying_key());
+        assert_eq!(reloaded.sign(b"m"), key.sign(b"m"));
     }
 
     #[test]

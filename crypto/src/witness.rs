@@ -3,23 +3,23 @@
 
 use crate::{Hash, merkle::verify_consistency};
 
-/// Size and root of a log.
+/// The size and Merkle root of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TreeHead {
     /// The number of leaves.
     pub size: u64,
-    /// The root over them.
+    /// The Merkle root of the leaves.
     pub root: Hash,
 }
 
 /// How an offered tree head relates to the remembered one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judged {
-    /// It extends the remembered tree.
+    /// The offered tree extends the remembered tree.
     Extends,
-    /// It is the remembered head.
+    /// The offered head is the remembered head.
     Same,
-    /// It is smaller: an old head, or the log was truncated.
+    /// The offered tree is smaller: the head is old, or the log was truncated.
     Behind,
     /// The proof does not start at the remembered head: the log must send one that does.
     OtherStart,
@@ -29,13 +29,14 @@ pub enum Judged {
     Forked,
 }
 
-/// Judges `offered`. `start` is the tree head at which `proof` begins, as the log states it.
+/// Compares `offered` with the remembered head `known`. `start` is the tree head at which `proof` begins, as the log
+/// states it.
 #[must_use]
 pub fn judge(known: Option<TreeHead>, start: Option<TreeHead>, offered: TreeHead, proof: &[Hash]) -> Judged {
     let Some(known) = known else {
         return Judged::Extends;
     };
-    let forked = |said: TreeHead| said.size == known.size && said.root != known.root;
+    let forked = |claimed: TreeHead| claimed.size == known.size && claimed.root != known.root;
     if forked(offered) || start.is_some_and(forked) {
         return Judged::Forked;
     }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
     use crate::merkle::{Frontier, Tree, consistency_proof, leaf_hash};
 
-    /// A log of `size` leaves; leaves from index `other` on differ from the honest log.
+    /// Returns a log of `size` leaves; leaves from index `other` on differ from the honest log.
     fn tree(size: u8, other: u8) -> Tree {
         let mut tree = Tree::new();
         for leaf in 0..size {
@@ -98,10 +99,10 @@ mod tests {
                 assert_eq!(honest, Judged::Extends, "{old} to {new}");
                 // The same sizes, but one leaf below the old size differs.
                 let forked = head(new, old - 1);
-                let lied = judge(Some(known), Some(known), forked, &proof(old, new, old - 1));
-                assert_eq!(lied, Judged::Unproved, "{old} to {new}");
-                let said = judge(Some(known), Some(head(old, old - 1)), forked, &proof(old, new, old - 1));
-                assert_eq!(said, Judged::Forked, "{old} to {new}");
+                let with_false_start = judge(Some(known), Some(known), forked, &proof(old, new, old - 1));
+                assert_eq!(with_false_start, Judged::Unproved, "{old} to {new}");
+                let with_forked_start = judge(Some(known), Some(head(old, old - 1)), forked, &proof(old, new, old - 1));
+                assert_eq!(with_forked_start, Judged::Forked, "{old} to {new}");
             }
         }
     }

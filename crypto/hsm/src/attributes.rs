@@ -28,7 +28,7 @@ impl fmt::Display for KeyClass {
     }
 }
 
-/// A yes-or-no attribute of a key (PKCS#11 v2.40, sections 4.4 and 4.7 to 4.10).
+/// A boolean attribute of a key (PKCS#11 v2.40, sections 4.4 and 4.7 to 4.10).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flag {
     /// The key outlives the session.
@@ -89,7 +89,7 @@ impl Flag {
         Self::Derive,
     ];
 
-    /// The name of the attribute in PKCS#11.
+    /// Returns the name of the attribute in PKCS#11.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -127,7 +127,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// The kind of key that this purpose needs.
+    /// Returns the kind of key that this purpose needs.
     #[must_use]
     pub fn class(self) -> KeyClass {
         match self {
@@ -136,7 +136,7 @@ impl Purpose {
         }
     }
 
-    /// The value that `flag` must have for this purpose.
+    /// Returns the value that `flag` must have for this purpose.
     #[must_use]
     pub fn requires(self, flag: Flag) -> bool {
         match flag {
@@ -156,8 +156,8 @@ impl Purpose {
     }
 }
 
-/// Whether a token may omit `flag`. It may omit uses that do not exist for a class of keys, but not the flags that
-/// protect a key.
+/// Returns whether a token may omit `flag`. It may omit uses that do not exist for a class of keys, but not the flags
+/// that protect a key.
 fn may_be_absent(flag: Flag) -> bool {
     !matches!(
         flag,
@@ -182,7 +182,7 @@ pub struct KeyAttributes {
 }
 
 impl KeyAttributes {
-    /// The attributes that exactly match `purpose`.
+    /// Returns the attributes that exactly match `purpose`.
     #[must_use]
     pub fn ideal(purpose: Purpose) -> Self {
         Self {
@@ -191,7 +191,8 @@ impl KeyAttributes {
         }
     }
 
-    /// The purpose for which a wrapping key was created: [`Purpose::BlockWrapping`] if its token wraps block by block.
+    /// Returns the purpose for which a wrapping key was created: [`Purpose::BlockWrapping`] if its token wraps block by
+    /// block.
     #[must_use]
     pub fn wrapping_purpose(&self) -> Purpose {
         let is_for = |flag| self.flags.get(&flag) == Some(&true);
@@ -201,7 +202,7 @@ impl KeyAttributes {
         }
     }
 
-    /// Every attribute that is wrong for `purpose`; empty if the key is fit for that purpose only.
+    /// Returns every attribute that is wrong for `purpose`; empty if the key is fit for that purpose only.
     #[must_use]
     pub fn wrong_for(&self, purpose: Purpose) -> Vec<WrongAttribute> {
         let class = (self.class != purpose.class()).then_some(WrongAttribute::Class {
@@ -211,22 +212,22 @@ impl KeyAttributes {
         let flags = Flag::ALL.into_iter().filter_map(|flag| {
             let expected = purpose.requires(flag);
             let found = self.flags.get(&flag).copied();
-            // Tokens with fewer attributes, such as AWS CloudHSM, refuse keys that cannot be modified. A changed use is
-            // noticed all the same: each start checks them all.
-            let fixed = flag != Flag::Modifiable || self.flags.contains_key(&Flag::Copyable);
-            let right = match found {
-                Some(found) => found == expected || !fixed,
+            // Tokens with fewer attributes, such as AWS CloudHSM, reject keys that cannot be modified. A changed use is
+            // still noticed, because every start checks all attributes.
+            let is_enforced = flag != Flag::Modifiable || self.flags.contains_key(&Flag::Copyable);
+            let is_valid = match found {
+                Some(found) => found == expected || !is_enforced,
                 None => !expected && may_be_absent(flag),
             };
-            (!right).then_some(WrongAttribute::Flag { flag, expected, found })
+            (!is_valid).then_some(WrongAttribute::Flag { flag, expected, found })
         });
         class.into_iter().chain(flags).collect()
     }
 }
 
 impl KeyAttributes {
-    /// Refuses a key that is not fit for `purpose`, or is fit for anything else.
-    pub(crate) fn must_fit(&self, label: &KeyLabel, purpose: Purpose) -> Result<(), RootError> {
+    /// Checks that the key is fit for `purpose` and for nothing else.
+    pub(crate) fn check_purpose(&self, label: &KeyLabel, purpose: Purpose) -> Result<(), RootError> {
         let wrong = self.wrong_for(purpose);
         match wrong.is_empty() {
             true => Ok(()),

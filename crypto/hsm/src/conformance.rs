@@ -68,7 +68,7 @@ pub const PROPERTIES: [Property; 16] = [
     ),
 ];
 
-/// A label that no other key uses.
+/// Returns a label that no other key uses.
 fn fresh_label(what: &str) -> KeyLabel {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let label = format!("{what}.{}.{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -77,8 +77,8 @@ fn fresh_label(what: &str) -> KeyLabel {
 
 fn secret(byte: u8) -> Secret<32> {
     Secret::fill(|bytes| {
-        for (position, to) in bytes.iter_mut().enumerate() {
-            *to = byte.wrapping_add(u8::try_from(position).expect("32 positions"));
+        for (position, target) in bytes.iter_mut().enumerate() {
+            *target = byte.wrapping_add(u8::try_from(position).expect("32 positions"));
         }
     })
 }
@@ -115,7 +115,7 @@ fn check_signature(public: &[u8], message: &[u8], signature: &[u8; 64]) {
     );
 }
 
-/// Signatures are ECDSA over SHA-256 of the message, of any length.
+/// Checks that signatures are ECDSA over SHA-256 of the message, of any length.
 pub fn an_identity_key_signs_and_its_public_key_verifies(root: &dyn RootOfTrust) {
     let (key, public) = TestKey::identity(root);
     for message in [&b""[..], b"message", &[0xa5; 10_000]] {
@@ -125,7 +125,7 @@ pub fn an_identity_key_signs_and_its_public_key_verifies(root: &dyn RootOfTrust)
     key.destroy();
 }
 
-/// A root that does not normalise signatures would return a high s for half of them.
+/// Checks that signatures are normalised. Otherwise half of them would have a high s.
 pub fn every_signature_has_a_low_s(root: &dyn RootOfTrust) {
     let (key, public) = TestKey::identity(root);
     for count in 0..64_u8 {
@@ -135,17 +135,17 @@ pub fn every_signature_has_a_low_s(root: &dyn RootOfTrust) {
     key.destroy();
 }
 
-/// Rosters store keys in this form: an uncompressed point on a named curve.
+/// Checks that public keys have the form in which rosters store them: an uncompressed point on a named curve.
 pub fn a_public_key_is_91_bytes_of_spki_and_stays_the_same(root: &dyn RootOfTrust) {
-    let ((one, public), (other, other_public)) = (TestKey::identity(root), TestKey::identity(root));
+    let ((key, public), (other, other_public)) = (TestKey::identity(root), TestKey::identity(root));
     assert_eq!(public.len(), 91, "SubjectPublicKeyInfo of an uncompressed P-256 point");
-    assert_eq!(root.public_key(&one.label).expect("its public key"), public);
+    assert_eq!(root.public_key(&key.label).expect("its public key"), public);
     assert_ne!(public, other_public, "two keys are different keys");
-    one.destroy();
+    key.destroy();
     other.destroy();
 }
 
-/// The wrapped form must not contain any part of the secret in plaintext.
+/// Checks that a wrapped secret unwraps, and that the wrapped form contains no part of the secret in plaintext.
 pub fn a_wrapped_secret_comes_back(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     for byte in [0, 1, 0x80, 0xff] {
@@ -161,7 +161,7 @@ pub fn a_wrapped_secret_comes_back(root: &dyn RootOfTrust) {
     key.destroy();
 }
 
-/// RFC 3394's integrity block covers every byte.
+/// Checks that RFC 3394's integrity block covers every byte.
 pub fn a_wrapped_secret_changed_in_any_byte_is_refused(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(3)).expect("a wrapped secret");
@@ -183,7 +183,7 @@ fn assert_refused(root: &dyn RootOfTrust, label: &KeyLabel, wrapped: &[u8]) {
     }
 }
 
-/// The length is checked before the token gets the bytes.
+/// Checks that a wrong length is rejected before the token gets the bytes.
 pub fn a_wrapped_secret_of_another_length_is_refused(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(4)).expect("a wrapped secret").to_vec();
@@ -202,16 +202,16 @@ pub fn a_wrapped_secret_of_another_length_is_refused(root: &dyn RootOfTrust) {
     key.destroy();
 }
 
-/// Both keys belong to the same root.
+/// Checks that one key cannot unwrap what another key of the same root wrapped.
 pub fn a_secret_wrapped_by_another_key_is_refused(root: &dyn RootOfTrust) {
-    let (one, other) = (TestKey::wrapping(root), TestKey::wrapping(root));
-    let wrapped = root.wrap(&one.label, &secret(5)).expect("a wrapped secret");
+    let (key, other) = (TestKey::wrapping(root), TestKey::wrapping(root));
+    let wrapped = root.wrap(&key.label, &secret(5)).expect("a wrapped secret");
     assert_refused(root, &other.label, &wrapped);
-    one.destroy();
+    key.destroy();
     other.destroy();
 }
 
-/// A second key under the same label is refused, no matter which purposes the two keys have.
+/// Checks that a second key under the same label is rejected, no matter which purposes the two keys have.
 pub fn a_label_is_given_once(root: &dyn RootOfTrust) {
     let (identity, public) = TestKey::identity(root);
     let wrapping = TestKey::wrapping(root);
@@ -236,7 +236,7 @@ pub fn a_label_is_given_once(root: &dyn RootOfTrust) {
     wrapping.destroy();
 }
 
-/// Every method must return the error.
+/// Checks that every method returns [`RootError::KeyMissing`] for a missing key.
 pub fn a_missing_key_is_named(root: &dyn RootOfTrust) {
     assert_missing(root, &fresh_label("missing"));
 }
@@ -259,7 +259,8 @@ fn assert_missing(root: &dyn RootOfTrust, missing: &KeyLabel) {
     }
 }
 
-/// A wrapping key does not sign, an identity key does not wrap, and the error names the actual kind of the key.
+/// Checks that a wrapping key does not sign, an identity key does not wrap, and the error names the actual kind of the
+/// key.
 pub fn a_key_serves_its_one_purpose_only(root: &dyn RootOfTrust) {
     let (identity, _) = TestKey::identity(root);
     let wrapping = TestKey::wrapping(root);
@@ -295,7 +296,7 @@ pub fn a_key_serves_its_one_purpose_only(root: &dyn RootOfTrust) {
     wrapping.destroy();
 }
 
-/// A key must be accepted for the purpose for which it was created, and refused for the other.
+/// Checks that a key is accepted for the purpose for which it was created, and rejected for the other.
 pub fn attributes_read_back_are_right(root: &dyn RootOfTrust) {
     let (identity, _) = TestKey::identity(root);
     let wrapping = TestKey::wrapping(root);
@@ -304,10 +305,10 @@ pub fn attributes_read_back_are_right(root: &dyn RootOfTrust) {
         (&wrapping, Purpose::Wrapping, Purpose::Identity),
     ] {
         root.verify_attributes(&key.label, purpose).expect("right attributes");
-        let stated = root.attributes(&key.label).expect("attributes");
+        let reported = root.attributes(&key.label).expect("attributes");
         let ideal = KeyAttributes::ideal(purpose);
-        assert_eq!(stated.class, ideal.class);
-        for (flag, value) in &stated.flags {
+        assert_eq!(reported.class, ideal.class);
+        for (flag, value) in &reported.flags {
             assert_eq!(ideal.flags.get(flag), Some(value), "{}", flag.name());
         }
         let refused = root.verify_attributes(&key.label, other);
@@ -317,17 +318,17 @@ pub fn attributes_read_back_are_right(root: &dyn RootOfTrust) {
     wrapping.destroy();
 }
 
-/// Its public key must be gone too.
+/// Checks that a destroyed identity key is gone, including its public key.
 pub fn a_destroyed_identity_key_is_gone(root: &dyn RootOfTrust) {
     let (key, public) = TestKey::identity(root);
     root.destroy(&key.label).expect("destroying a key");
     assert_missing(root, &key.label);
-    let again = root.generate_identity_key(&key.label).expect("the label is free again");
-    assert_ne!(again, public, "it is another key");
+    let new_public = root.generate_identity_key(&key.label).expect("the label is free again");
+    assert_ne!(new_public, public, "it is another key");
     key.destroy();
 }
 
-/// A new key under the same label cannot unwrap the secrets of the old one.
+/// Checks that a new key under the same label cannot unwrap the secrets of the destroyed one.
 pub fn a_destroyed_wrapping_key_takes_its_secrets_with_it(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(8)).expect("a wrapped secret");
@@ -338,7 +339,8 @@ pub fn a_destroyed_wrapping_key_takes_its_secrets_with_it(root: &dyn RootOfTrust
     key.destroy();
 }
 
-/// Another key of the same root, an invalid key, and a missing key all fail.
+/// Checks that a probe passes with the correct key, and fails with another key of the same root, an invalid key, or a
+/// missing key.
 pub fn a_probe_passes_with_the_right_key_only(root: &dyn RootOfTrust) {
     let ((key, public), (other, other_public)) = (TestKey::identity(root), TestKey::identity(root));
     let nonce = [9; 32];
@@ -347,14 +349,14 @@ pub fn a_probe_passes_with_the_right_key_only(root: &dyn RootOfTrust) {
     assert!(matches!(wrong, Err(RootError::BadSignature { .. })), "{wrong:?}");
     let none = probe(root, &key.label, b"no key", &nonce);
     assert!(matches!(none, Err(RootError::BadExpectedKey { .. })), "{none:?}");
-    let gone = key.label.clone();
+    let destroyed_label = key.label.clone();
     key.destroy();
-    let missing = probe(root, &gone, &public, &nonce);
+    let missing = probe(root, &destroyed_label, &public, &nonce);
     assert!(matches!(missing, Err(RootError::KeyMissing { .. })), "{missing:?}");
     other.destroy();
 }
 
-/// Its description must be complete and name the same kind as [`RootOfTrust::kind`].
+/// Checks that the root's description is complete and names the same kind as [`RootOfTrust::kind`].
 pub fn a_root_says_what_it_is(root: &dyn RootOfTrust) {
     let info = root.info().expect("a description");
     assert_eq!(info.kind, root.kind());
@@ -363,7 +365,7 @@ pub fn a_root_says_what_it_is(root: &dyn RootOfTrust) {
     }
 }
 
-/// Each thread has its own wrapping key; all threads share one identity key.
+/// Checks concurrent use. Each thread has its own wrapping key; all threads share one identity key.
 pub fn eight_threads_at_once_get_right_answers(root: &dyn RootOfTrust) {
     let (identity, public) = TestKey::identity(root);
     thread::scope(|scope| {

@@ -19,7 +19,7 @@ pub(crate) fn spki_of_point(point: &[u8]) -> Option<Vec<u8>> {
     spki(&VerifyingKey::from_sec1_bytes(bare).ok()?)
 }
 
-/// A public key as DER SubjectPublicKeyInfo.
+/// Encodes a public key as DER SubjectPublicKeyInfo.
 pub(crate) fn spki(key: &VerifyingKey) -> Option<Vec<u8>> {
     Some(key.to_public_key_der().ok()?.into_vec())
 }
@@ -29,12 +29,12 @@ pub(crate) fn low_s(signature: &[u8]) -> Option<[u8; SIGNATURE_BYTES]> {
     Some(Signature::from_slice(signature).ok()?.normalize_s().to_bytes().into())
 }
 
-/// A public key from DER SubjectPublicKeyInfo.
+/// Parses a public key from DER SubjectPublicKeyInfo.
 pub(crate) fn parse_spki(spki: &[u8]) -> Option<VerifyingKey> {
     VerifyingKey::from_public_key_der(spki).ok()
 }
 
-/// Whether `signature` is valid for `message` under `key`, and has a low s.
+/// Returns whether `signature` is valid for `message` under `key`, and has a low s.
 pub(crate) fn verifies(key: &VerifyingKey, message: &[u8], signature: &[u8; SIGNATURE_BYTES]) -> bool {
     Signature::from_slice(signature)
         .is_ok_and(|signature| signature.normalize_s() == signature && key.verify(message, &signature).is_ok())

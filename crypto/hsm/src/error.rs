@@ -60,7 +60,7 @@ impl fmt::Display for Operation {
 #[derive(Debug, Error)]
 pub enum RootError {
     /// The PKCS#11 module cannot be loaded or initialised.
-    #[error("the PKCS#11 module {} can not be used: {}{}", path.display(), short(reason), softhsm_hint(path))]
+    #[error("the PKCS#11 module {} can not be used: {}{}", path.display(), brief_message(reason), softhsm_hint(path))]
     ModuleLoad {
         /// The path of the module.
         path: PathBuf,
@@ -81,13 +81,13 @@ pub enum RootError {
         token: TokenSelector,
         /// The number of tokens that match.
         count: usize,
-        /// Their serial numbers.
+        /// The serial numbers of the matching tokens.
         serials: Vec<String>,
     },
     /// A token with that label already exists.
     #[error("a token labelled {label:?} exists already")]
     TokenExists {
-        /// Its label.
+        /// The token's label.
         label: String,
     },
     /// PKCS#11 cannot store this token label, or tokens may encode it differently.
@@ -145,27 +145,27 @@ pub enum RootError {
     /// The token has no key with this label.
     #[error("the token holds no key {label}")]
     KeyMissing {
-        /// Its label.
+        /// The key's label.
         label: KeyLabel,
     },
     /// A key with this label already exists.
     #[error("the token already holds a key {label}")]
     KeyExists {
-        /// Its label.
+        /// The key's label.
         label: KeyLabel,
     },
     /// Several keys have the label.
     #[error("the token holds {count} keys {label}; one must be the only one")]
     KeyAmbiguous {
-        /// Their label.
+        /// The label that the keys share.
         label: KeyLabel,
         /// The number of keys.
         count: usize,
     },
     /// The key is not fit for its one purpose, or is fit for anything else.
-    #[error("the key {label} must not be used: {}", list(wrong))]
+    #[error("the key {label} must not be used: {}", join_attributes(wrong))]
     WrongAttributes {
-        /// Its label.
+        /// The key's label.
         label: KeyLabel,
         /// All wrong attributes.
         wrong: Vec<WrongAttribute>,
@@ -173,13 +173,13 @@ pub enum RootError {
     /// The token still has the key after it was destroyed.
     #[error("the key {label} is still in the token after it was destroyed")]
     StillThere {
-        /// Its label.
+        /// The key's label.
         label: KeyLabel,
     },
     /// The token's public key is not a point on P-256.
     #[error("the token's public key of {label} is not a point on P-256")]
     BadPublicKey {
-        /// Its label.
+        /// The key's label.
         label: KeyLabel,
     },
     /// The token's signature is malformed, or not by the expected key.
@@ -203,7 +203,7 @@ pub enum RootError {
     /// The wrapped secret has the wrong size.
     #[error("a wrapped secret has {found} bytes; {WRAPPED_BYTES} belong there")]
     WrappedLength {
-        /// Bytes found.
+        /// The wrapped secret's length in bytes.
         found: usize,
     },
     /// The key cannot unwrap the secret: it is damaged, or another key wrapped it.
@@ -213,7 +213,7 @@ pub enum RootError {
         label: KeyLabel,
     },
     /// The token is present, but refused the operation.
-    #[error("the token is there but failed at {during}: {}", short(source))]
+    #[error("the token is there but failed at {during}: {}", brief_message(source))]
     Refused {
         /// The operation.
         during: Operation,
@@ -225,15 +225,15 @@ pub enum RootError {
     AnswerLength {
         /// The operation.
         during: Operation,
-        /// Bytes expected.
+        /// The expected length in bytes.
         expected: usize,
-        /// Bytes found.
+        /// The actual length in bytes.
         found: usize,
     },
     /// The software root was requested outside dev mode.
     #[error("the software root keeps keys in plain files and is refused outside dev mode; configure a PKCS#11 token")]
     DevelopmentOnly,
-    /// A file or folder of the software root cannot be read or written.
+    /// A file or directory of the software root cannot be read or written.
     #[error("{}: {source}", path.display())]
     KeyFile {
         /// The path.
@@ -241,12 +241,12 @@ pub enum RootError {
         /// The cause.
         source: io::Error,
     },
-    /// The group or other users have rights to a file or folder of the software root.
+    /// The group or other users have permissions on a file or directory of the software root.
     #[error("{} has mode {mode:03o}; take all rights from group and others (chmod go=)", path.display())]
     KeyFileOpenToOthers {
         /// The path.
         path: PathBuf,
-        /// Its permission bits.
+        /// The permission bits of the file or directory.
         mode: u32,
     },
     /// A key file of the software root has no valid key.
@@ -261,7 +261,7 @@ pub enum RootError {
 }
 
 impl RootError {
-    /// A name for the kind of error, for metrics, logs and catalogues. It does not change between versions.
+    /// Returns a name for the kind of error, for metrics, logs and catalogues. It does not change between versions.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -300,15 +300,16 @@ impl RootError {
     }
 }
 
-/// The PKCS#11 function and its return code. The binding's own message would include whole paragraphs of the standard.
-fn short(error: &cryptoki::error::Error) -> String {
+/// Formats an error as the PKCS#11 function and its return code. The binding's own message would include whole
+/// paragraphs of the standard.
+fn brief_message(error: &cryptoki::error::Error) -> String {
     match error {
         cryptoki::error::Error::Pkcs11(code, function) => format!("C_{function:?} answered {code:?}"),
         other => other.to_string(),
     }
 }
 
-/// SoftHSM does not say that it misses its token folder.
+/// Returns a hint to append to a load error of SoftHSM, which does not report that its token directory is missing.
 fn softhsm_hint(module: &Path) -> &'static str {
     let is_softhsm = module.to_string_lossy().contains("softhsm");
     if is_softhsm {
@@ -318,6 +319,6 @@ fn softhsm_hint(module: &Path) -> &'static str {
     }
 }
 
-fn list(wrong: &[WrongAttribute]) -> String {
+fn join_attributes(wrong: &[WrongAttribute]) -> String {
     wrong.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }

@@ -21,21 +21,21 @@ pub struct KeyLabel(String);
 /// The label is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BadLabel {
-    /// It is empty.
+    /// The label is empty.
     #[error("a key label is empty")]
     Empty,
-    /// It is longer than [`KEY_LABEL_BYTES_MAX`].
+    /// The label is longer than [`KEY_LABEL_BYTES_MAX`].
     #[error("a key label has {found} bytes; at most {KEY_LABEL_BYTES_MAX} are allowed")]
     TooLong {
-        /// Bytes found.
+        /// The label's length in bytes.
         found: usize,
     },
-    /// It has a character outside the grammar, or starts with a punctuation mark.
+    /// The label has a character outside the grammar, or starts with a punctuation mark.
     #[error("a key label may not hold {character:?} at position {position}")]
     Character {
         /// The character.
         character: char,
-        /// Its byte offset.
+        /// The character's byte offset.
         position: usize,
     },
 }
@@ -54,16 +54,16 @@ impl KeyLabel {
             return Err(BadLabel::TooLong { found: label.len() });
         }
         for (position, character) in label.char_indices() {
-            let word = character.is_ascii_lowercase() || character.is_ascii_digit();
-            let mark = matches!(character, '-' | '_' | '.');
-            if !(word || mark && position > 0) {
+            let is_alphanumeric = character.is_ascii_lowercase() || character.is_ascii_digit();
+            let is_punctuation = matches!(character, '-' | '_' | '.');
+            if !(is_alphanumeric || is_punctuation && position > 0) {
                 return Err(BadLabel::Character { character, position });
             }
         }
         Ok(Self(label))
     }
 
-    /// The label.
+    /// Returns the label.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

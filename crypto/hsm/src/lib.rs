@@ -1,4 +1,4 @@
-//! Roots of trust: PKCS#11 tokens, and for development a folder of key files. No other crate of a node calls PKCS#11
+//! Roots of trust: PKCS#11 tokens, and for development a directory of key files. No other crate of a node calls PKCS#11
 //! modules.
 //!
 //! A node keeps two kinds of keys in its root (docs/operations/hsm.md):

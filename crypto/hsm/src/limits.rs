@@ -4,10 +4,10 @@
 /// (docs/specs/sealing.md).
 pub const SECRET_BYTES: usize = 32;
 
-/// A wrapped secret, in bytes: RFC 3394 adds one 64-bit integrity block.
+/// The size of a wrapped secret, in bytes: RFC 3394 adds one 64-bit integrity block.
 pub const WRAPPED_BYTES: usize = SECRET_BYTES + 8;
 
-/// An ECDSA P-256 signature, in bytes: r‖s.
+/// The size of an ECDSA P-256 signature r‖s, in bytes.
 pub const SIGNATURE_BYTES: usize = 64;
 
 /// The longest key label, in bytes: more than any label in this project needs, and less than the limit of any file

@@ -20,12 +20,12 @@ pub type Wrapped = [u8; WRAPPED_BYTES];
 pub enum RootKind {
     /// A token behind a PKCS#11 module.
     Pkcs11,
-    /// A folder of key files: for development.
+    /// A directory of key files, for development.
     Software,
 }
 
 impl RootKind {
-    /// The warning that must be shown when a node starts on such a root, and in its status.
+    /// Returns the warning that must be shown when a node starts on such a root, and in its status.
     #[must_use]
     pub fn warning(self) -> Option<&'static str> {
         match self {
@@ -47,15 +47,15 @@ impl fmt::Display for RootKind {
 /// The description of a root, for status displays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootInfo {
-    /// Its kind.
+    /// The kind of root.
     pub kind: RootKind,
     /// The token's label.
     pub label: String,
-    /// Its serial number.
+    /// The token's serial number.
     pub serial: String,
-    /// Its model.
+    /// The token's model.
     pub model: String,
-    /// Its manufacturer.
+    /// The token's manufacturer.
     pub manufacturer: String,
 }
 
@@ -68,7 +68,7 @@ pub struct RootInfo {
 /// Every method fails with [`RootError::TokenGone`] if the token is missing, [`RootError::KeyMissing`] if it has no
 /// such key, and [`RootError::Refused`] if it refuses for any other reason.
 pub trait RootOfTrust: Send + Sync + fmt::Debug {
-    /// The kind of this root.
+    /// Returns the kind of this root.
     fn kind(&self) -> RootKind;
 
     /// Reads the token's current description.
@@ -91,7 +91,7 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// As [`RootOfTrust::generate_identity_key`].
     fn generate_wrapping_key(&self, label: &KeyLabel) -> Result<(), RootError>;
 
-    /// The public key of an identity key as DER SubjectPublicKeyInfo.
+    /// Returns the public key of an identity key as DER SubjectPublicKeyInfo.
     ///
     /// # Errors
     /// [`RootError::BadPublicKey`].
@@ -123,7 +123,7 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// [`RootError::StillThere`].
     fn destroy(&self, label: &KeyLabel) -> Result<(), RootError>;
 
-    /// The attributes that the root reports for the key.
+    /// Returns the attributes that the root reports for the key.
     ///
     /// # Errors
     /// See the trait.
@@ -134,6 +134,6 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// # Errors
     /// [`RootError::WrongAttributes`], which names each wrong attribute.
     fn verify_attributes(&self, label: &KeyLabel, purpose: Purpose) -> Result<(), RootError> {
-        self.attributes(label)?.must_fit(label, purpose)
+        self.attributes(label)?.check_purpose(label, purpose)
     }
 }

@@ -1,7 +1,7 @@
 //! SoftHSM, the token of development clusters and tests: the path of its module, and its configuration.
 //!
 //! SoftHSM reads the file named by the environment variable [`CONFIGURATION_VARIABLE`] once, at its first use, so a
-//! process can use only one folder of tokens.
+//! process can use only one directory of tokens.
 
 use std::{
     env,
@@ -10,14 +10,14 @@ use std::{
 
 use thiserror::Error;
 
-/// The variable with the path of the configuration file; SoftHSM defines it.
+/// The environment variable with the path of the configuration file; SoftHSM defines it.
 pub const CONFIGURATION_VARIABLE: &str = "SOFTHSM2_CONF";
 
-/// The variable with the path of the module, if that is not in one of the usual places.
+/// The environment variable with the path of the module, if that is not in one of the usual locations.
 pub const MODULE_VARIABLE: &str = "SOFTHSM2_MODULE";
 
 /// The paths where distributions install the module.
-const USUAL_PLACES: [&str; 6] = [
+const DEFAULT_MODULE_PATHS: [&str; 6] = [
     "/usr/lib/softhsm/libsofthsm2.so",
     "/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so",
     "/usr/lib/aarch64-linux-gnu/softhsm/libsofthsm2.so",
@@ -31,40 +31,40 @@ const USUAL_PLACES: [&str; 6] = [
 #[error(
     "SoftHSM is not installed: no libsofthsm2.so in {}. \
      Install it with `apt-get install softhsm2`, or name the file in {MODULE_VARIABLE}",
-    list(looked_at)
+    join_paths(looked_at)
 )]
 pub struct NotInstalled {
     /// The paths that were searched.
     pub looked_at: Vec<PathBuf>,
 }
 
-fn list(places: &[PathBuf]) -> String {
-    places
+fn join_paths(paths: &[PathBuf]) -> String {
+    paths
         .iter()
-        .map(|place| place.display().to_string())
+        .map(|path| path.display().to_string())
         .collect::<Vec<_>>()
         .join(", ")
 }
 
-/// The path of the module.
+/// Finds the path of the SoftHSM module.
 ///
 /// # Errors
 /// [`NotInstalled`].
 pub fn module() -> Result<PathBuf, NotInstalled> {
     match env::var_os(MODULE_VARIABLE) {
-        Some(named) => first_file(vec![named.into()]),
-        None => first_file(USUAL_PLACES.map(PathBuf::from).into()),
+        Some(configured) => first_file(vec![configured.into()]),
+        None => first_file(DEFAULT_MODULE_PATHS.map(PathBuf::from).into()),
     }
 }
 
-fn first_file(places: Vec<PathBuf>) -> Result<PathBuf, NotInstalled> {
-    match places.iter().find(|place| place.is_file()) {
+fn first_file(paths: Vec<PathBuf>) -> Result<PathBuf, NotInstalled> {
+    match paths.iter().find(|path| path.is_file()) {
         Some(place) => Ok(place.clone()),
-        None => Err(NotInstalled { looked_at: places }),
+        None => Err(NotInstalled { looked_at: paths }),
     }
 }
 
-/// The text of a configuration file that stores tokens in `folder`, which must exist.
+/// Returns the text of a configuration file that stores tokens in `folder`, which must exist.
 #[must_use]
 pub fn configuration(folder: &Path) -> String {
     format!(

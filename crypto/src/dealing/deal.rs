@@ -23,7 +23,7 @@ use crate::{
     secret::Secret,
 };
 
-/// The place and the author of one write.
+/// The target secret version and the author of one write.
 #[derive(Debug, Clone, Copy)]
 pub struct Write<'a> {
     /// The cluster.
@@ -40,12 +40,12 @@ pub struct Write<'a> {
     pub content_type: &'a str,
 }
 
-/// One write, ready to be signed and sent. All its fields are public.
+/// The result of dealing one write, ready to be signed and sent. None of its fields is secret.
 #[derive(Debug, Clone)]
 pub struct Dealt {
     /// The write nonce, which becomes the command's nonce.
     pub write_nonce: [u8; 32],
-    /// The header.
+    /// The value's header, which names its content type.
     pub header: Vec<u8>,
     /// The encrypted value, with its tag.
     pub ciphertext: Vec<u8>,
@@ -76,7 +76,7 @@ pub enum DealError {
     /// The content type is too long.
     #[error("the content type has {found} bytes, more than {CONTENT_TYPE_BYTES_MAX}")]
     ContentTypeTooLong {
-        /// Bytes found.
+        /// The content type's length in bytes.
         found: usize,
     },
     /// The sealing session belongs to another cluster.
@@ -93,10 +93,10 @@ pub enum DealError {
         /// The epoch of the sharing.
         roster: u64,
     },
-    /// The sealing session reaches other nodes.
+    /// The sealing session is for other nodes than those of the sharing.
     #[error("the sealing session reaches other nodes than the roster names")]
     SessionOfOtherNodes,
-    /// The library failed.
+    /// The encryption library failed.
     #[error(transparent)]
     Seal(#[from] SealError),
 }
@@ -118,14 +118,14 @@ pub fn deal(
     session: &SealingSession,
 ) -> Result<Dealt, DealError> {
     check_session(write, sharing, session)?;
-    let found = write.content_type.len();
-    if found > CONTENT_TYPE_BYTES_MAX {
-        return Err(DealError::ContentTypeTooLong { found });
+    let content_type_len = write.content_type.len();
+    if content_type_len > CONTENT_TYPE_BYTES_MAX {
+        return Err(DealError::ContentTypeTooLong { found: content_type_len });
     }
     let seed = hedge.value_seed(rng, value, write.tenant, write.secret, write.version);
-    let place = Binding::new(write, sharing, seed.write_nonce());
-    let coins = Coins::from_seed(&seed, &place, sharing);
-    deal_with(aead, &place, value, sharing, session.id(), session.shared(), &coins)
+    let binding = Binding::new(write, sharing, seed.write_nonce());
+    let coins = Coins::from_seed(&seed, &binding, sharing);
+    deal_with(aead, &binding, value, sharing, session.id(), session.shared(), &coins)
 }
 
 fn check_session(write: &Write<'_>, sharing: &Sharing, session: &SealingSession) -> Result<(), DealError> {
@@ -199,13 +199,14 @@ pub(super) struct Coins {
     pub(super) f: Polynomial,
     /// The masking polynomial b: t coefficients.
     pub(super) b: Polynomial,
-    /// The blinding γ_i of each node. Those of a write lie on one polynomial, so that t nodes can compute that of another.
+    /// The blinding value γ_i of each node. The values of one write lie on one polynomial, so that t nodes can compute
+    /// another node's value.
     pub(super) gamma: Vec<Secret<32>>,
 }
 
 impl Coins {
-    fn from_seed(seed: &Seed, place: &Binding, sharing: &Sharing) -> Self {
-        let (vctx, sctx, header_hash) = (&place.vctx, &place.sctx, &sha256(&place.header));
+    fn from_seed(seed: &Seed, binding: &Binding, sharing: &Sharing) -> Self {
+        let (vctx, sctx, header_hash) = (&binding.vctx, &binding.sctx, &sha256(&binding.header));
         let t = sharing.t();
         let secret = std::iter::once_with(|| seed.secret(vctx, header_hash));
         let f = secret.chain((1..t).map(|k| seed.coefficient(sctx, header_hash, k)));
@@ -228,7 +229,7 @@ fn blinding(g: &Polynomial, index: u16) -> Zeroizing<Scalar> {
     let gamma = g.at(index);
     #[cfg(feature = "sabotage")]
     let gamma = match symbolon_sabotage::Bug::OldDealer.on() {
-        // On no polynomial of this degree.
+        // The inverted values lie on no polynomial of this degree.
         true => Zeroizing::new(gamma.invert().unwrap_or(Scalar::ONE)),
         false => gamma,
     };
@@ -238,7 +239,7 @@ fn blinding(g: &Polynomial, index: u16) -> Zeroizing<Scalar> {
 /// Deals with the given randomness. The test vectors fix its output.
 pub(super) fn deal_with(
     aead: &(impl Aead + ?Sized),
-    place: &Binding,
+    binding: &Binding,
     value: &[u8],
     sharing: &Sharing,
     session: &Hash,
@@ -250,7 +251,7 @@ pub(super) fn deal_with(
         header,
         vctx,
         sctx,
-    } = place;
+    } = binding;
 
     let s = coins.f.at(0);
     let keys = ValueKeys::derive(&s, vctx);

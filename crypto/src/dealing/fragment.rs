@@ -28,10 +28,10 @@ pub struct Fragment(Secret<FRAGMENT_BYTES>);
 /// The bytes are not a fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadFragment {
-    /// Not 64 bytes.
+    /// The input does not have 64 bytes.
     #[error("a fragment has {FRAGMENT_BYTES} bytes, not {found}")]
     Length {
-        /// Bytes found.
+        /// The input's length in bytes.
         found: usize,
     },
     /// s_i is not below q. It is refused, as each scalar has only one valid encoding.
@@ -40,7 +40,7 @@ pub enum BadFragment {
 }
 
 impl Fragment {
-    /// Takes s_i ‖ γ_i.
+    /// Creates a fragment from s_i ‖ γ_i.
     ///
     /// # Errors
     /// [`BadFragment::ScalarNotCanonical`].
@@ -52,12 +52,12 @@ impl Fragment {
         }
     }
 
-    /// Takes a copy of s_i ‖ γ_i; the caller must wipe the original.
+    /// Creates a fragment from a copy of s_i ‖ γ_i; the caller must wipe the original.
     ///
     /// # Errors
     /// [`BadFragment`].
     pub fn from_slice(bytes: &[u8]) -> Result<Self, BadFragment> {
-        Self::new(Secret::copy_from(bytes).map_err(|wrong| BadFragment::Length { found: wrong.found })?)
+        Self::new(Secret::copy_from(bytes).map_err(|error| BadFragment::Length { found: error.found })?)
     }
 
     pub(super) fn from_parts(s_i: &Scalar, gamma: &Secret<32>) -> Self {
@@ -68,19 +68,20 @@ impl Fragment {
         }))
     }
 
-    /// s_i ‖ γ_i. The caller must wipe every copy.
+    /// Returns s_i ‖ γ_i. The caller must wipe every copy.
     #[must_use]
     pub fn expose(&self) -> &[u8; FRAGMENT_BYTES] {
         self.0.expose()
     }
 
-    /// SHA-256(s_i ‖ γ_i). The audit log records a release by this hash, which reveals nothing: γ_i hides s_i.
+    /// Returns SHA-256(s_i ‖ γ_i). The audit log records a release by this hash, which reveals nothing because γ_i
+    /// hides s_i.
     #[must_use]
     pub fn hash(&self) -> Hash {
         sha256(self.0.expose())
     }
 
-    /// Whether both have the same s_i, whatever their blinding numbers are.
+    /// Returns whether both fragments have the same s_i, regardless of their blinding values.
     #[must_use]
     pub fn has_scalar_of(&self, other: &Self) -> bool {
         self.scalar_bytes().ct_eq(other.scalar_bytes()).into()
@@ -96,7 +97,7 @@ impl Fragment {
         self.0.expose().last_chunk().expect("32 bytes of 64")
     }
 
-    /// γ_i as a scalar. That of an older client may be any 32 bytes; it is taken mod q.
+    /// Returns γ_i as a scalar. An older client may have dealt any 32 bytes, so the value is reduced mod q.
     pub(super) fn blinding(&self) -> Zeroizing<Scalar> {
         let wide = Secret::fill(|wide: &mut [u8; 48]| wide[16..].copy_from_slice(self.gamma()));
         scalar::reduce_wide(&wide)
@@ -114,7 +115,7 @@ impl fmt::Debug for Fragment {
     }
 }
 
-/// The commitment C_i.
+/// Returns the commitment C_i.
 pub(super) fn commitment(sctx: &Hash, index: u16, fragment: &Fragment, b_i: &Scalar) -> Hash {
     let mut hasher = Sha256::new();
     hasher.update(COMMITMENT_LABEL);
@@ -146,7 +147,8 @@ pub fn seal_fragment(
 /// The sealed fragment cannot be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum OpenFragmentError {
-    /// The tag fails: the key, session, dealing or node is another, or the bytes are damaged. Nobody can be blamed.
+    /// The authentication tag is invalid: the key, session, dealing or node is wrong, or the bytes are damaged. Nobody
+    /// can be blamed.
     #[error("the sealed fragment does not open: {0}")]
     Tag(#[from] OpenError),
     /// The decrypted bytes are not a fragment: the dealer is at fault.
@@ -179,10 +181,10 @@ pub enum WrongFragment {
     /// The dealing has no commitment to a fragment of this node.
     #[error("node {index} holds no fragment of this dealing")]
     UnknownNode {
-        /// The index.
+        /// The node's index.
         index: u16,
     },
-    /// It does not match the commitment.
+    /// The fragment does not match its commitment.
     #[error("the fragment of node {index} does not fit its commitment")]
     Commitment {
         /// The node that holds or sent it.
@@ -191,7 +193,7 @@ pub enum WrongFragment {
 }
 
 impl WrongFragment {
-    /// The node whose fragment it is.
+    /// Returns the index of the node whose fragment is wrong.
     #[must_use]
     pub fn culprit(&self) -> u16 {
         match *self {
@@ -210,10 +212,10 @@ impl Dealing<'_> {
         let masked = scalar::evaluate(z, index);
         let b_i = Zeroizing::new(*masked - *challenge * *fragment.scalar());
         // Both sides are hashes that the log publishes, so the timing of this comparison reveals nothing.
-        let fits = commitment(self.sctx(), index, fragment, &b_i) == *expected;
+        let is_valid = commitment(self.sctx(), index, fragment, &b_i) == *expected;
         #[cfg(feature = "sabotage")]
-        let fits = fits || symbolon_sabotage::Bug::FragmentUnchecked.on();
-        if fits {
+        let is_valid = is_valid || symbolon_sabotage::Bug::FragmentUnchecked.on();
+        if is_valid {
             Ok(())
         } else {
             Err(WrongFragment::Commitment { index })
@@ -229,13 +231,13 @@ pub struct CheckedFragment {
 }
 
 impl CheckedFragment {
-    /// The index of its node.
+    /// Returns the index of the node that holds the fragment.
     #[must_use]
     pub fn index(&self) -> u16 {
         self.index
     }
 
-    /// The fragment.
+    /// Returns the fragment.
     #[must_use]
     pub fn fragment(&self) -> &Fragment {
         &self.fragment
@@ -248,7 +250,7 @@ impl CheckedFragment {
     }
 }
 
-/// As [`Dealing::verify_fragment`], with the result in the type.
+/// Verifies a fragment as [`Dealing::verify_fragment`] does, and returns it as a [`CheckedFragment`].
 ///
 /// # Errors
 /// [`WrongFragment`], which names the node.

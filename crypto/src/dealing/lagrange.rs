@@ -9,8 +9,8 @@ use zeroize::Zeroizing;
 
 use super::Sharing;
 
-/// The coefficients λ_i of one set of indices and one place x: f(x) = Σ λ_i·f(i) for every f whose degree is below the number
-/// of indices.
+/// The Lagrange coefficients λ_i for one set of indices and one point x: f(x) = Σ λ_i·f(i) for every f whose degree is
+/// below the number of indices.
 #[derive(Debug, Clone)]
 pub struct Lagrange {
     indices: Vec<u16>,
@@ -18,12 +18,12 @@ pub struct Lagrange {
 }
 
 impl Lagrange {
-    /// For f(0). `indices` are distinct and not zero, as in every [`Sharing`].
+    /// Computes the coefficients for f(0). `indices` must be distinct and not zero, as in every [`Sharing`].
     pub(crate) fn new(indices: Vec<u16>) -> Self {
         Self::at(indices, 0)
     }
 
-    /// For f(x), where `x` is none of the indices.
+    /// Computes the coefficients for f(x), where `x` is none of the indices.
     pub(crate) fn at(indices: Vec<u16>, x: u16) -> Self {
         let scalar = |index: u16| Scalar::from(u64::from(index));
         let weights = indices.iter().map(|&i| {
@@ -45,16 +45,16 @@ impl Lagrange {
         }
     }
 
-    /// The indices, ascending.
+    /// Returns the indices, ascending.
     #[must_use]
     pub fn indices(&self) -> &[u16] {
         &self.indices
     }
 
-    /// The coefficient of one index.
+    /// Returns the coefficient of one index.
     pub(crate) fn of(&self, index: u16) -> Option<Scalar> {
-        let place = self.indices.iter().position(|other| *other == index)?;
-        self.weights.get(place).copied()
+        let position = self.indices.iter().position(|other| *other == index)?;
+        self.weights.get(position).copied()
     }
 
     /// Computes f(x) from the values f(i), given in the order of the indices.
@@ -66,7 +66,7 @@ impl Lagrange {
         sum
     }
 
-    /// As [`Lagrange::combine`], for values that are known only as multiples of a point.
+    /// Interpolates as [`Lagrange::combine`] does, for values that are known only as multiples of a point.
     pub(crate) fn combine_points(&self, values: impl IntoIterator<Item = ProjectivePoint>) -> ProjectivePoint {
         let terms = self.weights.iter().zip(values);
         terms.map(|(lambda, value)| value * lambda).sum()
@@ -89,19 +89,20 @@ impl LagrangeTable {
         }
     }
 
-    /// The coefficients for `indices`, which must be in ascending order.
+    /// Returns the coefficients for `indices`, which must be in ascending order.
     #[must_use]
     pub fn get(&self, indices: &[u16]) -> Option<&Lagrange> {
         self.subsets.iter().find(|subset| subset.indices == indices)
     }
 
-    /// Every t-subset. A reader tries them one by one if fragments disagree and no culprit can be identified.
+    /// Returns every t-subset. A reader tries them one by one if fragments disagree and no culprit can be identified.
     pub fn subsets(&self) -> impl Iterator<Item = &[u16]> {
         self.subsets.iter().map(Lagrange::indices)
     }
 }
 
-/// Every subset of `indices` with `count` elements; each is ascending, and the subsets are in lexicographic order.
+/// Returns every subset of `indices` with `count` elements; each is ascending, and the subsets are in lexicographic
+/// order.
 pub(super) fn subsets(indices: &[u16], count: usize) -> Vec<Vec<u16>> {
     if count == 0 {
         return vec![vec![]];

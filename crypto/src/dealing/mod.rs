@@ -1,4 +1,5 @@
-//! One write and one read (docs/specs/fragment.md, docs/specs/release.md).
+//! Verifiable secret sharing of a value's key, for one write and one read (docs/specs/fragment.md,
+//! docs/specs/release.md).
 //!
 //! A writer [`deal`]s: it draws a scalar s, derives the data key from it, encrypts the value, splits s into one
 //! fragment per node with Shamir's scheme, and publishes hash commitments and one masked polynomial z, which prove that
@@ -52,13 +53,13 @@ pub enum BadSharing {
     /// n must be 3, 5 or 7.
     #[error("{n} fragment holders; only 3, 5 or 7 are allowed")]
     Holders {
-        /// The number given.
+        /// The given number of fragment holders.
         n: u16,
     },
     /// t must be ⌊n/2⌋+1.
     #[error("threshold {t} of {n}; it must be {expected}")]
     Threshold {
-        /// Fragment holders.
+        /// The number of fragment holders.
         n: u16,
         /// The threshold given.
         t: u16,
@@ -68,9 +69,9 @@ pub enum BadSharing {
     /// The number of indices must equal the number of holders.
     #[error("{found} node indices for {n} fragment holders")]
     IndexCount {
-        /// Fragment holders.
+        /// The number of fragment holders.
         n: u16,
-        /// Indices given.
+        /// The number of indices given.
         found: usize,
     },
     /// Indices must ascend from 1 or above; the value at zero would be the secret itself.
@@ -115,38 +116,38 @@ impl Sharing {
         })
     }
 
-    /// The epoch.
+    /// Returns the epoch.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The hash of its roster.
+    /// Returns the hash of the epoch's roster.
     #[must_use]
     pub fn roster_hash(&self) -> &Hash {
         &self.roster_hash
     }
 
-    /// The number of fragments: 3, 5 or 7.
+    /// Returns the number of fragments: 3, 5 or 7.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "there are at most seven indices")]
     pub fn n(&self) -> u16 {
         self.indices.len() as u16
     }
 
-    /// The number of fragments that open a value: ⌊n/2⌋+1.
+    /// Returns the number of fragments that open a value: ⌊n/2⌋+1.
     #[must_use]
     pub fn t(&self) -> u16 {
         self.t
     }
 
-    /// The nodes' indices, ascending.
+    /// Returns the nodes' indices, ascending.
     #[must_use]
     pub fn indices(&self) -> &[u16] {
         &self.indices
     }
 
-    /// The position of a node among the indices. Its commitment and its sealed fragment have the same position.
+    /// Returns the position of a node among the indices. Its commitment and its sealed fragment have the same position.
     #[must_use]
     pub fn place(&self, index: u16) -> Option<usize> {
         self.indices.binary_search(&index).ok()

@@ -1,4 +1,4 @@
-//! From t fragments to the value: combine, check the key commitment, only then decrypt.
+//! Recovers a value from t fragments: combines them, checks the key commitment, and only then decrypts.
 
 use p256::Scalar;
 use subtle::ConstantTimeEq;
@@ -34,7 +34,7 @@ impl ValueKeys {
     }
 }
 
-/// The associated data of a value: vctx ‖ header.
+/// Returns the associated data of a value: vctx ‖ header.
 pub(super) fn value_aad(vctx: &Hash, header: &[u8]) -> Vec<u8> {
     [vctx.as_slice(), header].concat()
 }
@@ -47,14 +47,14 @@ pub enum UnlockError {
     Count {
         /// The threshold.
         needed: u16,
-        /// Fragments given.
+        /// The number of fragments given.
         found: usize,
     },
     /// The fragments must come from t different nodes of the dealing's sharing, and the table must belong to that
     /// sharing.
     #[error("nodes {indices:?} are not {} different holders of this dealing", indices.len())]
     Nodes {
-        /// Their indices.
+        /// The indices of the given nodes.
         indices: Vec<u16>,
     },
     /// The combined key is not the committed one: a fragment is wrong, or, if each matches its commitment, the author
@@ -87,14 +87,14 @@ impl<'a> Dealing<'a> {
                 found: fragments.len(),
             });
         }
-        let mut ascending: Vec<_> = fragments.to_vec();
-        ascending.sort_by_key(|(index, _)| *index);
-        let indices: Vec<u16> = ascending.iter().map(|(index, _)| *index).collect();
+        let mut sorted: Vec<_> = fragments.to_vec();
+        sorted.sort_by_key(|(index, _)| *index);
+        let indices: Vec<u16> = sorted.iter().map(|(index, _)| *index).collect();
         let lagrange = match table.get(&indices) {
             Some(lagrange) if indices.iter().all(|&index| self.sharing().place(index).is_some()) => lagrange,
             _ => return Err(UnlockError::Nodes { indices }),
         };
-        let values: Vec<Zeroizing<Scalar>> = ascending.iter().map(|(_, fragment)| fragment.scalar()).collect();
+        let values: Vec<Zeroizing<Scalar>> = sorted.iter().map(|(_, fragment)| fragment.scalar()).collect();
         let keys = ValueKeys::derive(&lagrange.combine(&values), self.vctx());
         let committed = keys.commitment.expose().ct_eq(self.key_commitment());
         #[cfg(feature = "sabotage")]
@@ -109,53 +109,55 @@ impl<'a> Dealing<'a> {
         }
     }
 
-    /// As [`Self::unlock`], with any t of these fragments that give the committed key, if there are any. For repaired fragments that
-    /// no commitment proves.
+    /// Unlocks the data key as [`Self::unlock`] does, with any t of these fragments that give the committed key, if
+    /// there are any. This is for repaired fragments that no commitment proves.
     #[must_use]
     pub fn unlock_any<'d>(&'d self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Option<DataKey<'d, 'a>> {
-        let mut sets = choices(fragments, usize::from(self.sharing().t())).into_iter();
+        let mut sets = combinations(fragments, usize::from(self.sharing().t())).into_iter();
         sets.find_map(|chosen| self.unlock(table, &chosen).ok())
     }
 
-    /// The nodes whose fragments are not the ones that were dealt. If the key commitment failed and this list is empty,
-    /// the author is at fault; after a resharing, too few right fragments are there to tell, and [`Self::is_reshared`].
+    /// Returns the nodes whose fragments are not the ones that were dealt. If the key commitment failed and this list
+    /// is empty, the author is at fault. If the dealing [`Self::is_reshared`], an empty list instead means that there
+    /// are too few correct fragments to identify the wrong ones.
     #[must_use]
     pub fn culprits(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
         if self.is_reshared() {
-            return self.off_the_polynomial(table, fragments);
+            return self.culprits_after_resharing(table, fragments);
         }
-        let wrong = |&&(index, fragment): &&(u16, &Fragment)| self.verify_fragment(index, fragment).is_err();
-        fragments.iter().filter(wrong).map(|(index, _)| *index).collect()
+        let is_wrong = |&&(index, fragment): &&(u16, &Fragment)| self.verify_fragment(index, fragment).is_err();
+        fragments.iter().filter(is_wrong).map(|(index, _)| *index).collect()
     }
 
-    /// The nodes whose fragments do not lie on the polynomial of t others that give the committed key; none if no t do.
-    fn off_the_polynomial(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
+    /// Returns the nodes whose fragments do not lie on the polynomial of t others that give the committed key. The list
+    /// is empty if no t fragments give that key.
+    fn culprits_after_resharing(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
         let t = usize::from(self.sharing().t());
-        let fits = |chosen: &[(u16, &Fragment)]| self.unlock(table, chosen).is_ok();
-        let Some(right) = choices(fragments, t).into_iter().find(|chosen| fits(chosen)) else {
+        let unlocks = |chosen: &[(u16, &Fragment)]| self.unlock(table, chosen).is_ok();
+        let Some(valid_set) = combinations(fragments, t).into_iter().find(|chosen| unlocks(chosen)) else {
             return Vec::new();
         };
-        let Some((_, others)) = right.split_first() else {
+        let Some((_, others)) = valid_set.split_first() else {
             return Vec::new();
         };
-        // Those in `right` fit with themselves: nobody is there twice.
-        let wrong = |one: &&(u16, &Fragment)| {
-            let known = right.iter().any(|(index, _)| *index == one.0);
-            !known && !fits(&[&[**one], others].concat())
+        // The fragments in `valid_set` are known to be correct, and must not appear twice in one combination.
+        let is_wrong = |candidate: &&(u16, &Fragment)| {
+            let in_valid_set = valid_set.iter().any(|(index, _)| *index == candidate.0);
+            !in_valid_set && !unlocks(&[&[**candidate], others].concat())
         };
-        fragments.iter().filter(wrong).map(|(index, _)| *index).collect()
+        fragments.iter().filter(is_wrong).map(|(index, _)| *index).collect()
     }
 }
 
-/// All choices of `count` of these; there are at most 35.
-fn choices<T: Copy>(all: &[T], count: usize) -> Vec<Vec<T>> {
+/// Returns all combinations of `count` elements of `all`. There are at most 35.
+fn combinations<T: Copy>(all: &[T], count: usize) -> Vec<Vec<T>> {
     match (all.split_first(), count) {
         (_, 0) => vec![Vec::new()],
         (None, _) => Vec::new(),
         (Some((first, rest)), _) => {
-            let with = choices(rest, count - 1).into_iter();
-            let with = with.map(|others| [&[*first][..], &others].concat());
-            with.chain(choices(rest, count)).collect()
+            let with_first = combinations(rest, count - 1).into_iter();
+            let with_first = with_first.map(|others| [&[*first][..], &others].concat());
+            with_first.chain(combinations(rest, count)).collect()
         }
     }
 }
@@ -163,7 +165,7 @@ fn choices<T: Copy>(all: &[T], count: usize) -> Vec<Vec<T>> {
 /// The value does not open although the key matches its commitment: the author is at fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum OpenValueError {
-    /// The tag fails.
+    /// The authentication tag is invalid.
     #[error("the value does not decrypt under its committed key: {0}")]
     Tag(#[from] OpenError),
     /// The padding is invalid.
@@ -191,7 +193,7 @@ impl DataKey<'_, '_> {
         Ok(padme::unpad(padded.expose())?)
     }
 
-    /// The key itself, for tests that search for leaked keys.
+    /// Returns the key itself, for tests that search for leaked keys.
     #[must_use]
     pub fn expose(&self) -> &Secret<32> {
         &self.key

@@ -37,27 +37,27 @@ pub enum BadDealing {
     /// The ciphertext is longer than allowed.
     #[error("the ciphertext has {found} bytes, more than {CIPHERTEXT_BYTES_MAX}")]
     CiphertextTooLong {
-        /// Bytes found.
+        /// The ciphertext's length in bytes.
         found: usize,
     },
     /// The length of the ciphertext is not that of a padded value and a tag.
     #[error("a ciphertext of {found} bytes is no padded size and a tag")]
     CiphertextSize {
-        /// Bytes found.
+        /// The ciphertext's length in bytes.
         found: usize,
     },
     /// The key commitment must have 32 bytes.
     #[error("the key commitment has {found} bytes, not 32")]
     KeyCommitmentLength {
-        /// Bytes found.
+        /// The key commitment's length in bytes.
         found: usize,
     },
     /// There must be one commitment per node.
     #[error("{found} commitments for {expected} nodes")]
     CommitmentCount {
-        /// Nodes.
+        /// The number of nodes.
         expected: usize,
-        /// Commitments found.
+        /// The number of commitments.
         found: usize,
     },
     /// A commitment must have 32 bytes.
@@ -65,7 +65,7 @@ pub enum BadDealing {
     CommitmentLength {
         /// The node.
         index: u16,
-        /// Bytes found.
+        /// The commitment's length in bytes.
         found: usize,
     },
     /// z must have t coefficients: with more, the polynomial has a higher degree, and t fragments do not determine it.
@@ -73,7 +73,7 @@ pub enum BadDealing {
     CoefficientCount {
         /// The threshold.
         expected: usize,
-        /// Coefficients found.
+        /// The number of coefficients.
         found: usize,
     },
     /// A coefficient must have 32 bytes.
@@ -81,7 +81,7 @@ pub enum BadDealing {
     CoefficientLength {
         /// The position of the coefficient, from 0.
         place: usize,
-        /// Bytes found.
+        /// The coefficient's length in bytes.
         found: usize,
     },
     /// A coefficient must be below q.
@@ -93,9 +93,9 @@ pub enum BadDealing {
     /// There must be one sealed fragment per node.
     #[error("{found} sealed fragments for {expected} nodes")]
     SealedCount {
-        /// Nodes.
+        /// The number of nodes.
         expected: usize,
-        /// Sealed fragments found.
+        /// The number of sealed fragments.
         found: usize,
     },
     /// A sealed fragment must have 80 bytes.
@@ -103,12 +103,12 @@ pub enum BadDealing {
     SealedLength {
         /// The node.
         index: u16,
-        /// Bytes found.
+        /// The sealed fragment's length in bytes.
         found: usize,
     },
 }
 
-/// What shows of each single fragment whether it is the one that was dealt.
+/// The public data with which each single fragment can be verified as the one that was dealt.
 #[derive(Debug, Clone)]
 struct Proof {
     commitments: Vec<Hash>,
@@ -124,7 +124,7 @@ pub struct Dealing<'a> {
     content_type: &'a str,
     ciphertext: &'a [u8],
     key_commitment: Hash,
-    /// None after a resharing.
+    /// The data to verify single fragments with, or `None` after a resharing.
     proof: Option<Proof>,
     vctx: Hash,
     sctx: Hash,
@@ -146,7 +146,7 @@ impl<'a> Dealing<'a> {
         let commitments = parse_commitments(sharing, unchecked.commitments)?;
         let (z, z_bytes) = parse_z(sharing, unchecked.z)?;
         let public = (commitments.as_slice(), z_bytes.as_slice());
-        let mut dealing = Self::shared(value, Origin::Dealer(dealer), sharing, unchecked, public)?;
+        let mut dealing = Self::parse_common(value, Origin::Dealer(dealer), sharing, unchecked, public)?;
         dealing.proof = Some(Proof {
             challenge: scalar::challenge(&dealing.sctx, &commitments),
             commitments,
@@ -155,8 +155,8 @@ impl<'a> Dealing<'a> {
         Ok(dealing)
     }
 
-    /// Checks the public half of a value whose fragments were made by a resharing. Nothing shows then of a single fragment
-    /// whether it is right, only of t together.
+    /// Checks the public half of a value whose fragments were created by a resharing. Such fragments cannot be verified
+    /// one by one, only t of them together.
     ///
     /// # Errors
     /// [`BadDealing`], one variant per defect.
@@ -166,16 +166,16 @@ impl<'a> Dealing<'a> {
         sharing: &'a Sharing,
         unchecked: &Unchecked<'a, B>,
     ) -> Result<Self, BadDealing> {
-        let none = |found: usize| match found {
+        let expect_empty = |found: usize| match found {
             0 => Ok(()),
             found => Err(BadDealing::CommitmentCount { expected: 0, found }),
         };
-        none(unchecked.commitments.len())?;
-        none(unchecked.z.len())?;
-        Self::shared(value, Origin::Resharing(resharing), sharing, unchecked, (&[], &[]))
+        expect_empty(unchecked.commitments.len())?;
+        expect_empty(unchecked.z.len())?;
+        Self::parse_common(value, Origin::Resharing(resharing), sharing, unchecked, (&[], &[]))
     }
 
-    fn shared<B: AsRef<[u8]>>(
+    fn parse_common<B: AsRef<[u8]>>(
         value: &ValueContext<'_>,
         origin: Origin<'_>,
         sharing: &'a Sharing,
@@ -215,67 +215,67 @@ impl<'a> Dealing<'a> {
         })
     }
 
-    /// The sharing parameters of its epoch.
+    /// Returns the sharing parameters of its epoch.
     #[must_use]
     pub fn sharing(&self) -> &'a Sharing {
         self.sharing
     }
 
-    /// The header.
+    /// Returns the header.
     #[must_use]
     pub fn header(&self) -> &'a [u8] {
         self.header
     }
 
-    /// The content type that the header names.
+    /// Returns the content type that the header names.
     #[must_use]
     pub fn content_type(&self) -> &'a str {
         self.content_type
     }
 
-    /// The encrypted value, with its tag.
+    /// Returns the encrypted value, with its tag.
     #[must_use]
     pub fn ciphertext(&self) -> &'a [u8] {
         self.ciphertext
     }
 
-    /// The key commitment (KC).
+    /// Returns the key commitment (KC).
     #[must_use]
     pub fn key_commitment(&self) -> &Hash {
         &self.key_commitment
     }
 
-    /// The hash of the value context (vctx).
+    /// Returns the hash of the value context (vctx).
     #[must_use]
     pub fn vctx(&self) -> &Hash {
         &self.vctx
     }
 
-    /// The hash of the sharing context (sctx).
+    /// Returns the hash of the sharing context (sctx).
     #[must_use]
     pub fn sctx(&self) -> &Hash {
         &self.sctx
     }
 
-    /// The dealing digest (dd).
+    /// Returns the dealing digest (dd).
     #[must_use]
     pub fn dd(&self) -> &Hash {
         &self.dd
     }
 
-    /// The record hash.
+    /// Returns the record hash.
     #[must_use]
     pub fn record_hash(&self) -> &Hash {
         &self.record_hash
     }
 
-    /// Whether a resharing made its fragments.
+    /// Returns whether a resharing created the dealing's fragments.
     #[must_use]
     pub fn is_reshared(&self) -> bool {
         self.proof.is_none()
     }
 
-    /// The commitment to one node's fragment, the polynomial z, and the challenge.
+    /// Returns the commitment to one node's fragment, the polynomial z, and the challenge.
     pub(super) fn proof_of(&self, index: u16) -> Option<(&Hash, &[Scalar], &Scalar)> {
         let proof = self.proof.as_ref()?;
         let commitment = proof.commitments.get(self.sharing.place(index)?)?;

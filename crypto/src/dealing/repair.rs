@@ -1,4 +1,5 @@
-//! Gives a holder its lost fragment back (docs/specs/repair.md): t others compute it, and none of them sees it, nor another's.
+//! Repairs a holder's lost fragment (docs/specs/repair.md). It is computed by t other nodes, the helpers, and none of
+//! them sees it or another helper's fragment.
 //!
 //! Both halves of a fragment lie on polynomials of degree t−1, so the lost one is a sum of λ_j·(s_j, γ_j) over t helpers. Each
 //! helper hides its term behind masks that it shares with each other helper, and that cancel in the sum.
@@ -17,16 +18,16 @@ use crate::{Hash, kdf::Prk, secret::Secret};
 const KEY_LABEL: &[u8] = b"symbolon/v1/repair";
 const MASK_LABEL: &[u8] = b"symbolon/v1/repair-mask";
 
-/// One boot of a node that helps.
+/// One boot of a node that helps to repair another node's fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Helper {
     /// The node.
     pub node: u16,
-    /// Its boot counter.
+    /// The node's boot counter.
     pub boot: u64,
 }
 
-/// Who takes part in a repair.
+/// A repair session: its random id, the node that receives the repaired fragments, and the helpers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Repair {
     session: Hash,
@@ -37,21 +38,21 @@ pub struct Repair {
 /// These nodes cannot repair a fragment together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadRepair {
-    /// Each helper counts once, and they stand in ascending order.
+    /// The helpers are not distinct and in ascending order.
     #[error("the helpers are not in ascending order")]
     Order,
-    /// A helper knows mask keys, and could remove them from another helper's term.
+    /// The receiver is among the helpers. A helper knows mask keys, and could remove them from another helper's term.
     #[error("node {0} cannot help to repair its own fragment")]
     HelpsItself(u16),
-    /// With fewer helpers, a term would hide less than a fragment.
+    /// The number of helpers is not the threshold. With fewer helpers, a term would hide less than a fragment.
     #[error("{found} helpers, not {needed}")]
     Count {
         /// The threshold.
         needed: u16,
-        /// Helpers given.
+        /// The number of helpers given.
         found: usize,
     },
-    /// It holds no fragment of this dealing.
+    /// The node holds no fragment of this dealing.
     #[error("node {0} holds no fragment of this dealing")]
     NoHolder(u16),
     /// A mask key is missing.
@@ -60,18 +61,18 @@ pub enum BadRepair {
 }
 
 impl Repair {
-    /// `session` is drawn at random by the receiver.
+    /// Creates a repair session. The receiver chooses `session` at random.
     ///
     /// # Errors
     /// [`BadRepair::Order`] or [`BadRepair::HelpsItself`].
     pub fn new(session: Hash, receiver: u16, helpers: Vec<Helper>) -> Result<Self, BadRepair> {
-        if !helpers.is_sorted_by(|one, next| one.node < next.node) {
+        if !helpers.is_sorted_by(|helper, next| helper.node < next.node) {
             return Err(BadRepair::Order);
         }
-        let among = helpers.iter().any(|helper| helper.node == receiver);
+        let receiver_helps = helpers.iter().any(|helper| helper.node == receiver);
         #[cfg(feature = "sabotage")]
-        let among = among && !symbolon_sabotage::Bug::ReceiverHelps.on();
-        if among {
+        let receiver_helps = receiver_helps && !symbolon_sabotage::Bug::ReceiverHelps.on();
+        if receiver_helps {
             return Err(BadRepair::HelpsItself(receiver));
         }
         Ok(Self {
@@ -81,29 +82,29 @@ impl Repair {
         })
     }
 
-    /// The number that the receiver drew.
+    /// Returns the session id, which the receiver chose at random.
     #[must_use]
     pub fn session(&self) -> &Hash {
         &self.session
     }
 
-    /// The node whose fragments are repaired.
+    /// Returns the node whose fragments are repaired.
     #[must_use]
     pub fn receiver(&self) -> u16 {
         self.receiver
     }
 
-    /// Those who help, ascending.
+    /// Returns the helpers, in ascending order.
     #[must_use]
     pub fn helpers(&self) -> &[Helper] {
         &self.helpers
     }
 
-    /// The boot with which a node helps.
+    /// Returns the boot with which a node helps.
     #[must_use]
     pub fn boot_of(&self, node: u16) -> Option<u64> {
-        let found = self.helpers.iter().find(|helper| helper.node == node);
-        found.map(|helper| helper.boot)
+        let participant = self.helpers.iter().find(|helper| helper.node == node);
+        participant.map(|helper| helper.boot)
     }
 
     fn encoded_helpers(&self) -> Vec<u8> {
@@ -111,8 +112,9 @@ impl Repair {
         self.helpers.iter().flat_map(encoded).collect()
     }
 
-    /// Prepares `node` to help with dealings of `sharing`. `point` tells where a node holds its fragment: at its own index, or at that
-    /// of the node whose seat it took. `keys` are the mask keys that it shares with each other helper.
+    /// Prepares `node` to help with dealings of `sharing`. `point` returns the index at which a node holds its
+    /// fragment: its own index, or that of the node whose seat it took. `keys` are the mask keys that it shares with
+    /// each other helper.
     ///
     /// # Errors
     /// [`BadRepair`].
@@ -130,45 +132,46 @@ impl Repair {
         if !enough {
             return Err(BadRepair::Count { needed, found });
         }
-        let holds = |node: u16| {
-            let found = point(node).filter(|point| sharing.place(*point).is_some());
-            found.ok_or(BadRepair::NoHolder(node))
+        let holder_point = |node: u16| {
+            let valid_point = point(node).filter(|point| sharing.place(*point).is_some());
+            valid_point.ok_or(BadRepair::NoHolder(node))
         };
         let nodes: Vec<u16> = self.helpers.iter().map(|helper| helper.node).collect();
-        let points = nodes.iter().map(|node| holds(*node)).collect::<Result<_, _>>()?;
-        let weights = Lagrange::at(points, holds(self.receiver)?);
-        let weight = weights.of(holds(node)?).ok_or(BadRepair::NoHolder(node))?;
+        let points = nodes.iter().map(|node| holder_point(*node)).collect::<Result<_, _>>()?;
+        let weights = Lagrange::at(points, holder_point(self.receiver)?);
+        let weight = weights.of(holder_point(node)?).ok_or(BadRepair::NoHolder(node))?;
         let others = nodes.into_iter().filter(|other| *other != node);
-        let keyed = others.map(|other| {
+        let mask_keys = others.map(|other| {
             let key = keys.get(&other).ok_or(BadRepair::NoKey(node, other))?;
             Ok((other, Prk::from_key(key)))
         });
         Ok(Helping {
             node,
             weight,
-            keys: keyed.collect::<Result<_, _>>()?,
+            keys: mask_keys.collect::<Result<_, _>>()?,
         })
     }
 }
 
-/// The secret from which a node makes the mask keys that it shares with the helpers above it. It lives as long as a boot.
+/// The secret from which a node derives the mask keys that it shares with the helpers of higher index. It lives as long
+/// as a boot.
 #[derive(Debug)]
 pub struct MaskSeed(Secret<32>);
 
 impl MaskSeed {
-    /// A new one.
+    /// Generates a random seed.
     #[must_use]
     pub fn random(rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         Self(Secret::random(rng))
     }
 
-    /// From its bytes.
+    /// Creates a seed from its bytes.
     #[must_use]
     pub fn new(bytes: Secret<32>) -> Self {
         Self(bytes)
     }
 
-    /// The mask key that this node shares with helper `other`. Nobody else may learn it.
+    /// Returns the mask key that this node shares with helper `other`. Nobody else may learn it.
     #[must_use]
     pub fn key(&self, repair: &Repair, other: u16) -> Secret<32> {
         #[cfg(feature = "sabotage")]
@@ -187,7 +190,7 @@ impl MaskSeed {
     }
 }
 
-/// One helper, ready for any number of dealings of one sharing.
+/// One helper's prepared state, with which it computes its terms for any number of dealings of one sharing.
 pub struct Helping {
     node: u16,
     weight: Scalar,
@@ -203,7 +206,7 @@ impl fmt::Debug for Helping {
 }
 
 impl Helping {
-    /// This helper's term for the dealing with digest `dd`, of which it holds `fragment`.
+    /// Computes this helper's masked term for the dealing with digest `dd`, of which it holds `fragment`.
     #[must_use]
     pub fn part(&self, dd: &Hash, fragment: &Fragment) -> RepairPart {
         let mut s = Zeroizing::new(self.weight * *fragment.scalar());
@@ -213,20 +216,20 @@ impl Helping {
             let mask: Secret<96> = key.expand_enc(&[MASK_LABEL, &low.to_be_bytes(), &high.to_be_bytes(), dd]);
             let scalar =
                 |half: &[u8]| scalar::reduce_wide(&Secret::fill(|wide: &mut [u8; 48]| wide.copy_from_slice(half)));
-            let (for_s, for_gamma) = mask.expose().split_at(48);
-            let (for_s, for_gamma) = (scalar(for_s), scalar(for_gamma));
+            let (s_mask, gamma_mask) = mask.expose().split_at(48);
+            let (s_mask, gamma_mask) = (scalar(s_mask), scalar(gamma_mask));
             if self.node == low {
-                *s += *for_s;
-                *gamma += *for_gamma;
+                *s += *s_mask;
+                *gamma += *gamma_mask;
             } else {
-                *s -= *for_s;
-                *gamma -= *for_gamma;
+                *s -= *s_mask;
+                *gamma -= *gamma_mask;
             }
         }
         RepairPart(Secret::fill(|bytes: &mut [u8; 64]| {
-            let (of_s, of_gamma) = bytes.split_at_mut(32);
-            of_s.copy_from_slice(scalar::to_bytes(&s).as_slice());
-            of_gamma.copy_from_slice(scalar::to_bytes(&gamma).as_slice());
+            let (s_bytes, gamma_bytes) = bytes.split_at_mut(32);
+            s_bytes.copy_from_slice(scalar::to_bytes(&s).as_slice());
+            gamma_bytes.copy_from_slice(scalar::to_bytes(&gamma).as_slice());
         }))
     }
 }
@@ -236,7 +239,7 @@ impl Helping {
 pub struct RepairPart(Secret<64>);
 
 impl RepairPart {
-    /// Takes a copy of the bytes that a helper sent; `None` unless they are two scalars below q.
+    /// Copies the bytes that a helper sent. Returns `None` unless they are two scalars below q.
     #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         let part = Self(Secret::copy_from(bytes).ok()?);
@@ -244,7 +247,7 @@ impl RepairPart {
         Some(part)
     }
 
-    /// The bytes, for the receiver alone.
+    /// Returns the bytes, which only the receiver may see.
     #[must_use]
     pub fn expose(&self) -> &[u8; 64] {
         self.0.expose()
@@ -256,20 +259,21 @@ impl RepairPart {
         Some([parse(s)?, parse(gamma)?])
     }
 
-    /// The fragment that the parts of all helpers add up to. Its commitment shows whether it is the one that was dealt.
+    /// Adds up the parts of all helpers to the repaired fragment. Its commitment shows whether it is the one that was
+    /// dealt.
     #[must_use]
     pub fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Fragment {
         let (mut s, mut gamma) = (Zeroizing::new(Scalar::ZERO), Zeroizing::new(Scalar::ZERO));
-        for [of_s, of_gamma] in parts.into_iter().filter_map(Self::scalars) {
-            *s += *of_s;
-            *gamma += *of_gamma;
+        for [s_term, gamma_term] in parts.into_iter().filter_map(Self::scalars) {
+            *s += *s_term;
+            *gamma += *gamma_term;
         }
         let gamma = Secret::fill(|bytes| *bytes = *scalar::to_bytes(&gamma));
         Fragment::from_parts(&s, &gamma)
     }
 }
 
-/// Every set of `threshold` helpers among `nodes`, which ascend.
+/// Returns every set of `threshold` helpers among `nodes`, which must be in ascending order.
 #[must_use]
 pub fn helper_sets(nodes: &[u16], threshold: u16) -> Vec<Vec<u16>> {
     subsets(nodes, usize::from(threshold))

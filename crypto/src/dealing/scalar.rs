@@ -17,7 +17,7 @@ pub(crate) fn parse(bytes: &[u8; 32]) -> Option<Scalar> {
     Scalar::from_repr((*bytes).into()).into()
 }
 
-/// The 32 bytes of a scalar, big-endian.
+/// Returns the 32 bytes of a scalar, big-endian.
 pub(crate) fn to_bytes(scalar: &Scalar) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(scalar.to_bytes().into())
 }
@@ -28,7 +28,7 @@ pub(crate) fn reduce_wide(bytes: &Secret<48>) -> Zeroizing<Scalar> {
     Zeroizing::new(Scalar::reduce(wide))
 }
 
-/// The challenge d of a dealing; it depends on every commitment.
+/// Returns the challenge d of a dealing; it depends on every commitment.
 pub(crate) fn challenge(sctx: &Hash, commitments: &[Hash]) -> Scalar {
     #[expect(
         clippy::expect_used,
@@ -41,7 +41,7 @@ pub(crate) fn challenge(sctx: &Hash, commitments: &[Hash]) -> Scalar {
     .expect("48 bytes under a fixed label")
 }
 
-/// The value at `x` of the polynomial with these coefficients, lowest first, by Horner's rule.
+/// Returns the value at `x` of the polynomial with these coefficients, lowest first, by Horner's rule.
 pub(crate) fn evaluate(coefficients: &[Scalar], x: u16) -> Zeroizing<Scalar> {
     let x = Scalar::from(u64::from(x));
     let mut value = Zeroizing::new(Scalar::ZERO);
@@ -57,9 +57,9 @@ pub(crate) struct Polynomial(Zeroizing<Vec<Scalar>>);
 impl Polynomial {
     /// Collects coefficients, lowest first, into one allocation that never grows.
     pub(crate) fn collect(count: usize, coefficients: impl IntoIterator<Item = Zeroizing<Scalar>>) -> Self {
-        let mut own = Zeroizing::new(Vec::with_capacity(count));
-        own.extend(coefficients.into_iter().take(count).map(|coefficient| *coefficient));
-        Self(own)
+        let mut buffer = Zeroizing::new(Vec::with_capacity(count));
+        buffer.extend(coefficients.into_iter().take(count).map(|coefficient| *coefficient));
+        Self(buffer)
     }
 
     pub(crate) fn coefficients(&self) -> &[Scalar] {
@@ -94,16 +94,16 @@ mod tests {
     fn wide_reduction_is_modulo_the_order() {
         let mut bytes = [0; 48];
         bytes[16..].copy_from_slice(&hex::decode(ORDER).unwrap());
-        let of = |bytes: [u8; 48]| *reduce_wide(&Secret::fill(|b| *b = bytes));
-        assert_eq!(of(bytes), Scalar::ZERO);
+        let reduce = |bytes: [u8; 48]| *reduce_wide(&Secret::fill(|b| *b = bytes));
+        assert_eq!(reduce(bytes), Scalar::ZERO);
         bytes[47] += 1;
-        assert_eq!(of(bytes), Scalar::ONE);
+        assert_eq!(reduce(bytes), Scalar::ONE);
         // Compares 2^256 mod q, computed by doubling, with the reduction of a number in which only that bit is set.
         let mut two_to_256 = Scalar::ONE;
         (0..256).for_each(|_| two_to_256 = two_to_256.double());
         let mut bytes = [0; 48];
         bytes[15] = 1;
-        assert_eq!(of(bytes), two_to_256);
+        assert_eq!(reduce(bytes), two_to_256);
     }
 
     fn any_scalar() -> impl Strategy<Value = Scalar> {

@@ -1,5 +1,6 @@
-//! `tests/vectors/dealing.json` and `reshared.json`, made by an independent implementation in Python. The tests reproduce every valid case
-//! byte for byte, and check that every invalid case is refused for its own defect.
+//! Tests with the vectors in `tests/vectors/dealing.json` and `reshared.json`, made by an independent implementation in
+//! Python. The tests reproduce every valid case byte for byte, and check that every invalid case is refused for its own
+//! defect.
 
 use serde::Deserialize;
 
@@ -79,7 +80,7 @@ fn polynomial(hex: &[String]) -> Polynomial {
 /// and the last t fragments open the value.
 fn open(case: &Case) -> Result<Vec<u8>, String> {
     let sharing =
-        Sharing::new(case.epoch, array(&case.roster), case.n, case.t, case.indices.clone()).map_err(by_name)?;
+        Sharing::new(case.epoch, array(&case.roster), case.n, case.t, case.indices.clone()).map_err(error_name)?;
     let value = ValueContext {
         cluster: &array(&case.cluster),
         tenant: &array(&case.tenant),
@@ -98,13 +99,13 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         commitments: &commitments,
         z: &z,
     };
-    let dealing = Dealing::parse(&value, &array(&case.author), &sharing, &unchecked).map_err(by_name)?;
-    let sealed = parse_sealed(&sharing, &lists(&case.sealed)).map_err(by_name)?;
+    let dealing = Dealing::parse(&value, &array(&case.author), &sharing, &unchecked).map_err(error_name)?;
+    let sealed = parse_sealed(&sharing, &lists(&case.sealed)).map_err(error_name)?;
     let mut fragments = Vec::new();
     for ((&index, sealed), shared) in case.indices.iter().zip(&sealed).zip(&secrets(&case.shared_secrets)) {
         let key = fragment_key(shared, &array(&case.session), dealing.dd(), index);
-        let fragment = open_fragment(&Portable, &key, dealing.dd(), sealed).map_err(by_name)?;
-        fragments.push(check_fragment(&dealing, index, fragment).map_err(by_name)?);
+        let fragment = open_fragment(&Portable, &key, dealing.dd(), sealed).map_err(error_name)?;
+        fragments.push(check_fragment(&dealing, index, fragment).map_err(error_name)?);
     }
     let points: Vec<_> = fragments
         .iter()
@@ -112,14 +113,14 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         .collect();
     let table = LagrangeTable::new(&sharing);
     let t = usize::from(case.t);
-    let first = dealing.unlock(&table, &points[..t]).map_err(by_name)?;
-    let last = dealing.unlock(&table, &points[points.len() - t..]).map_err(by_name)?;
+    let first = dealing.unlock(&table, &points[..t]).map_err(error_name)?;
+    let last = dealing.unlock(&table, &points[points.len() - t..]).map_err(error_name)?;
     assert!(first.expose().ct_eq(last.expose()));
-    Ok(first.open(&Portable).map_err(by_name)?.expose().to_vec())
+    Ok(first.open(&Portable).map_err(error_name)?.expose().to_vec())
 }
 
-/// The name `Type::Variant` of an error, without its named fields.
-fn by_name<E: std::fmt::Debug>(error: E) -> String {
+/// Returns the name `Type::Variant` of an error, without its named fields.
+fn error_name<E: std::fmt::Debug>(error: E) -> String {
     let debug = format!("{error:?}");
     let variant = debug.split([' ', '{']).next().unwrap();
     let kind = std::any::type_name::<E>().rsplit("::").next().unwrap();
@@ -140,7 +141,7 @@ fn every_valid_case_is_reproduced_byte_for_byte() {
             author: &array(&case.author),
             content_type: &case.content_type,
         };
-        let place = Binding::new(&write, &sharing, array(&case.write_nonce));
+        let binding = Binding::new(&write, &sharing, array(&case.write_nonce));
         let coins = Coins {
             f: polynomial(&case.f),
             b: polynomial(&case.b),
@@ -149,7 +150,7 @@ fn every_valid_case_is_reproduced_byte_for_byte() {
         let shared = secrets(&case.shared_secrets);
         let dealt = deal_with(
             &Portable,
-            &place,
+            &binding,
             &bytes(&case.value),
             &sharing,
             &array(&case.session),
@@ -159,7 +160,7 @@ fn every_valid_case_is_reproduced_byte_for_byte() {
         .unwrap();
 
         let name = &case.name;
-        let all = |list: &[[u8; 32]]| list.iter().map(hex::encode).collect::<Vec<_>>();
+        let to_hex = |list: &[[u8; 32]]| list.iter().map(hex::encode).collect::<Vec<_>>();
         assert_eq!(hex::encode(dealt.vctx), case.vctx, "vctx of {name}");
         assert_eq!(hex::encode(dealt.sctx), case.sctx, "sctx of {name}");
         assert_eq!(hex::encode(&dealt.header), case.header, "header of {name}");
@@ -173,8 +174,8 @@ fn every_valid_case_is_reproduced_byte_for_byte() {
             .map(|&i| hex::encode(coins.f.at(i).to_bytes()))
             .collect();
         assert_eq!(shares, case.shares, "shares of {name}");
-        assert_eq!(all(&dealt.commitments), case.commitments, "commitments of {name}");
-        assert_eq!(all(&dealt.z), case.z, "z of {name}");
+        assert_eq!(to_hex(&dealt.commitments), case.commitments, "commitments of {name}");
+        assert_eq!(to_hex(&dealt.z), case.z, "z of {name}");
         assert_eq!(hex::encode(dealt.dd), case.dealing_digest, "dealing digest of {name}");
         let sealed: Vec<_> = dealt.sealed.iter().map(hex::encode).collect();
         assert_eq!(sealed, case.sealed, "sealed fragments of {name}");
@@ -222,18 +223,18 @@ fn every_refused_case_is_refused_for_its_defect() {
         ("other content type", "OpenFragmentError::Tag(OpenError)"),
     ];
     let refused: Vec<_> = cases().into_iter().filter(|case| !case.valid).collect();
-    let found: Vec<_> = refused
+    let defects: Vec<_> = refused
         .iter()
         .map(|case| (case.name.clone(), open(case).unwrap_err()))
         .collect();
-    for (name, defect) in &found {
+    for (name, defect) in &defects {
         println!("{name:<64} refused: {defect}");
     }
-    let found: Vec<_> = found
+    let defects: Vec<_> = defects
         .iter()
         .map(|(name, defect)| (name.as_str(), defect.as_str()))
         .collect();
-    assert_eq!(found, expected);
+    assert_eq!(defects, expected);
 }
 
 /// The associated data of a value includes its header. No invalid case of the file tests this alone.
@@ -248,7 +249,7 @@ fn a_value_does_not_open_under_another_header() {
 }
 
 #[derive(Deserialize)]
-struct Reshared {
+struct ResharedCase {
     name: String,
     n: u16,
     t: u16,
@@ -274,10 +275,11 @@ struct Reshared {
     record_hash: String,
 }
 
-/// Any t fragments open the value; a wrong one is named once t others are there, and nobody before.
+/// Any t fragments open the value. A wrong fragment is identified once t correct ones are available, and no node is
+/// blamed before that.
 #[test]
 fn reshared_values_open_and_wrong_fragments_are_named() {
-    let cases: Vec<Reshared> = serde_json::from_str(include_str!("../../tests/vectors/reshared.json")).unwrap();
+    let cases: Vec<ResharedCase> = serde_json::from_str(include_str!("../../tests/vectors/reshared.json")).unwrap();
     assert_eq!(cases.len(), 3);
     for case in cases {
         let name = &case.name;

@@ -21,12 +21,12 @@ pub struct BadFrontier {
     pub size: u64,
     /// The number of hashes for that size.
     pub expected: usize,
-    /// Hashes given.
+    /// The number of hashes given.
     pub found: usize,
 }
 
 impl Frontier {
-    /// The tree without leaves.
+    /// Creates a tree without leaves.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -37,7 +37,7 @@ impl Frontier {
     /// # Errors
     /// [`BadFrontier`].
     pub fn restore(size: u64, subtrees: Vec<Hash>) -> Result<Self, BadFrontier> {
-        let (expected, found) = (one_bits(size), subtrees.len());
+        let (expected, found) = (count_set_bits(size), subtrees.len());
         if expected == found {
             Ok(Self { size, subtrees })
         } else {
@@ -48,7 +48,7 @@ impl Frontier {
     /// Restores a tree of `size` leaves from its stored nodes.
     ///
     /// # Errors
-    /// Those of the reader.
+    /// Any error of the reader.
     pub fn load<R: NodeReader + ?Sized>(size: u64, reader: &R) -> Result<Self, R::Error> {
         let levels = (0..64u8).rev().filter(|level| size >> level & 1 == 1);
         // The last subtree of this level that is completely inside the tree.
@@ -58,13 +58,13 @@ impl Frontier {
         Ok(Self { size, subtrees })
     }
 
-    /// The number of leaves.
+    /// Returns the number of leaves.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The roots of the complete subtrees, largest first.
+    /// Returns the roots of the complete subtrees, largest first.
     #[must_use]
     pub fn subtrees(&self) -> &[Hash] {
         &self.subtrees
@@ -87,7 +87,7 @@ impl Frontier {
         self.size += 1;
     }
 
-    /// The root.
+    /// Returns the tree's root hash.
     #[must_use]
     pub fn root(&self) -> Hash {
         let mut from_the_right = self.subtrees.iter().rev();
@@ -98,6 +98,6 @@ impl Frontier {
     }
 }
 
-fn one_bits(size: u64) -> usize {
+fn count_set_bits(size: u64) -> usize {
     (0..64).filter(|bit| size >> bit & 1 == 1).count()
 }

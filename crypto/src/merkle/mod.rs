@@ -26,7 +26,7 @@ const LEAF_PREFIX: u8 = 0x00;
 /// The prefix of an inner node.
 const NODE_PREFIX: u8 = 0x01;
 
-/// The hash of a leaf.
+/// Returns the hash of a leaf.
 #[must_use]
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
     let prefix = LEAF_PREFIX;
@@ -43,7 +43,7 @@ pub fn leaf_hash(leaf: &[u8]) -> Hash {
         .into()
 }
 
-/// The hash of an inner node.
+/// Returns the hash of an inner node.
 #[must_use]
 pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Sha256::new()
@@ -54,7 +54,7 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
         .into()
 }
 
-/// The root of the tree without leaves.
+/// Returns the root of the tree without leaves.
 #[must_use]
 pub fn empty_root() -> Hash {
     Sha256::digest(b"").into()
@@ -65,10 +65,10 @@ pub trait NodeReader {
     /// The error of a failed read.
     type Error;
 
-    /// The hash over the leaves `index`·2^`level` up to (`index`+1)·2^`level`, all of which exist; level 0 has the leaf
-    /// hashes themselves.
+    /// Returns the hash over the leaves `index`·2^`level` up to (`index`+1)·2^`level`, all of which exist; level 0 has
+    /// the leaf hashes themselves.
     ///
     /// # Errors
-    /// Those of the storage.
+    /// Any error of the storage.
     fn node(&self, level: u8, index: u64) -> Result<Hash, Self::Error>;
 }

@@ -35,10 +35,10 @@ pub enum BadProof {
     Root,
 }
 
-/// The root over the first `size` leaves.
+/// Returns the root over the first `size` leaves.
 ///
 /// # Errors
-/// Those of the reader.
+/// Any error of the reader.
 pub fn root_at<R: NodeReader + ?Sized>(reader: &R, size: u64) -> Result<Hash, R::Error> {
     if size == 0 {
         Ok(empty_root())
@@ -47,7 +47,8 @@ pub fn root_at<R: NodeReader + ?Sized>(reader: &R, size: u64) -> Result<Hash, R:
     }
 }
 
-/// The hash over the leaves `low` up to `high`; `low` is a multiple of the largest power of two below their count.
+/// Returns the hash over the leaves `low` up to `high`; `low` is a multiple of the largest power of two below their
+/// count.
 fn range_hash<R: NodeReader + ?Sized>(reader: &R, low: u64, high: u64) -> Result<Hash, R::Error> {
     let count = high - low;
     if count.is_power_of_two() {
@@ -62,12 +63,12 @@ fn range_hash<R: NodeReader + ?Sized>(reader: &R, low: u64, high: u64) -> Result
     ))
 }
 
-/// k: the largest power of two below `count`, which is at least 2.
+/// Returns k of RFC 9162: the largest power of two below `count`, which is at least 2.
 fn split(count: u64) -> u64 {
     1 << (count - 1).ilog2()
 }
 
-/// PATH(index, D_size): proves the leaf `index` in the tree of the first `size` leaves.
+/// Returns PATH(index, D_size), the proof that the leaf `index` is in the tree of the first `size` leaves.
 ///
 /// # Errors
 /// [`ProofError`].
@@ -91,8 +92,8 @@ pub fn inclusion_proof<R: NodeReader + ?Sized>(
     Ok(path)
 }
 
-/// PROOF(old, D_new): proves that the tree of `new` leaves begins with that of `old` leaves. The proof is empty for
-/// `old` = 0, as every tree begins with the empty tree.
+/// Returns PROOF(old, D_new), the proof that the tree of `new` leaves begins with that of `old` leaves. The proof is
+/// empty for `old` = 0, as every tree begins with the empty tree.
 ///
 /// # Errors
 /// [`ProofError`].
@@ -124,7 +125,8 @@ pub fn consistency_proof<R: NodeReader + ?Sized>(
     Ok(path)
 }
 
-/// RFC 9162, 2.1.3.2: checks that the leaf with this hash is the leaf `index` of the tree of `size` leaves and this root.
+/// Checks that the leaf with this hash is the leaf `index` of the tree of `size` leaves and this root (RFC 9162,
+/// 2.1.3.2).
 ///
 /// # Errors
 /// [`BadProof`].
@@ -136,8 +138,8 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, path: &[Hash], root:
     }
 }
 
-/// The root to which `path` leads from the leaf `index` of a tree of `size` leaves: for callers that know the root only
-/// through a signature over it.
+/// Returns the root to which `path` leads from the leaf `index` of a tree of `size` leaves: for callers that know the
+/// root only through a signature over it.
 ///
 /// # Errors
 /// [`BadProof::OutOfRange`] or [`BadProof::Length`].
@@ -169,7 +171,8 @@ pub fn inclusion_root(leaf: &Hash, index: u64, size: u64, path: &[Hash]) -> Resu
     if last == 0 { Ok(hash) } else { Err(BadProof::Length) }
 }
 
-/// RFC 9162, 2.1.4.2: checks that the tree of `new` leaves and `new_root` begins with that of `old` leaves and `old_root`.
+/// Checks that the tree of `new` leaves and `new_root` begins with that of `old` leaves and `old_root` (RFC 9162,
+/// 2.1.4.2).
 ///
 /// # Errors
 /// [`BadProof`].

@@ -4,10 +4,10 @@
 use super::{NodeReader, node_hash};
 use crate::Hash;
 
-/// Tree levels per tile.
+/// The number of tree levels per tile.
 pub const TILE_HEIGHT: u8 = 8;
 
-/// Hashes in a full tile.
+/// The number of hashes in a full tile.
 pub const TILE_WIDTH: u64 = 1 << TILE_HEIGHT;
 
 /// A tile: hashes `index`·256 up to `index`·256 + `width` of the tile level `level`.
@@ -22,8 +22,8 @@ pub struct Tile {
 }
 
 impl Tile {
-    /// The tile and the place in it of the hash `index` of a tile level, in a tree of `size` leaves. `None` if the tree
-    /// has no such hash.
+    /// Returns the tile that holds the hash `index` of a tile level in a tree of `size` leaves, and the hash's offset
+    /// in that tile. Returns `None` if the tree has no such hash.
     #[must_use]
     pub fn of(level: u8, index: u64, size: u64) -> Option<(Self, u16)> {
         let hashes = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
@@ -33,25 +33,25 @@ impl Tile {
         let tile = index / TILE_WIDTH;
         let width = (hashes - tile * TILE_WIDTH).min(TILE_WIDTH);
         let width = u16::try_from(width).ok()?;
-        let place = u16::try_from(index % TILE_WIDTH).ok()?;
+        let offset = u16::try_from(index % TILE_WIDTH).ok()?;
         Some((
             Self {
                 level,
                 index: tile,
                 width,
             },
-            place,
+            offset,
         ))
     }
 
-    /// The path of the hash tile: `tile/L/N` with N in groups of three digits, all but the last with an `x`, and `.p/W`
-    /// for a partial tile.
+    /// Returns the path of the hash tile: `tile/L/N` with N in groups of three digits, all but the last with an `x`,
+    /// and `.p/W` for a partial tile.
     #[must_use]
     pub fn path(&self) -> String {
         format!("tile/{}/{}", self.level, self.name())
     }
 
-    /// The path of the entry bundle that belongs to a tile of level 0: `tile/entries/N`.
+    /// Returns the path of the entry bundle that belongs to a tile of level 0: `tile/entries/N`.
     #[must_use]
     pub fn entries_path(&self) -> String {
         format!("tile/entries/{}", self.name())
@@ -71,7 +71,7 @@ impl Tile {
     }
 }
 
-/// Reads a tree through its tiles: `read` returns the hash at a given place of a tile. The reader computes the levels
+/// Reads a tree through its tiles: `read` returns the hash at a given offset of a tile. The reader computes the levels
 /// between tile levels.
 #[derive(Debug, Clone, Copy)]
 pub struct TileReader<F> {
@@ -98,7 +98,7 @@ pub enum TileError<E> {
 }
 
 impl<E, F: Fn(&Tile, u16) -> Result<Hash, E>> TileReader<F> {
-    /// A reader for the tree of `size` leaves.
+    /// Creates a reader for the tree of `size` leaves.
     pub fn new(size: u64, read: F) -> Self {
         Self { size, read }
     }
@@ -114,8 +114,8 @@ impl<E, F: Fn(&Tile, u16) -> Result<Hash, E>> NodeReader for TileReader<F> {
             index,
         };
         if level.is_multiple_of(TILE_HEIGHT) {
-            let (tile, place) = Tile::of(level / TILE_HEIGHT, index, self.size).ok_or_else(out_of_range)?;
-            return (self.read)(&tile, place).map_err(TileError::Read);
+            let (tile, offset) = Tile::of(level / TILE_HEIGHT, index, self.size).ok_or_else(out_of_range)?;
+            return (self.read)(&tile, offset).map_err(TileError::Read);
         }
         // The next tile level is at most seven levels down, so this reads at most 2^7 hashes, all from one tile.
         let left = index.checked_mul(2).ok_or_else(out_of_range)?;
@@ -168,10 +168,10 @@ mod tests {
                 }
             });
         }
-        let reader = TileReader::new(size, |tile: &Tile, place| {
+        let reader = TileReader::new(size, |tile: &Tile, offset| {
             stored
                 .borrow()
-                .get(&(tile.level, tile.index, u64::from(place)))
+                .get(&(tile.level, tile.index, u64::from(offset)))
                 .copied()
                 .ok_or(())
         });

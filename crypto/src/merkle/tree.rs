@@ -22,7 +22,7 @@ pub struct MissingNode {
 }
 
 impl Tree {
-    /// The tree without leaves.
+    /// Creates a tree without leaves.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -38,19 +38,19 @@ impl Tree {
             });
     }
 
-    /// The number of leaves.
+    /// Returns the number of leaves.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.frontier.size()
     }
 
-    /// The root.
+    /// Returns the tree's root hash.
     #[must_use]
     pub fn root(&self) -> Hash {
         self.frontier.root()
     }
 
-    /// The proof that the leaf `index` is in the tree with [`Tree::root`].
+    /// Returns the proof that the leaf `index` is in the tree with [`Tree::root`].
     ///
     /// # Errors
     /// [`ProofError::OutOfRange`] for a leaf that is not in the tree.
@@ -71,8 +71,8 @@ impl NodeReader for Tree {
     type Error = MissingNode;
 
     fn node(&self, level: u8, index: u64) -> Result<Hash, MissingNode> {
-        let place = usize::try_from(index).ok();
-        let hash = self.levels.get(usize::from(level)).and_then(|nodes| nodes.get(place?));
+        let position = usize::try_from(index).ok();
+        let hash = self.levels.get(usize::from(level)).and_then(|nodes| nodes.get(position?));
         hash.copied().ok_or(MissingNode { level, index })
     }
 }

@@ -102,7 +102,7 @@ pub trait Aead {
     }
 }
 
-/// Signature checks.
+/// A verifier of signatures.
 pub trait Verify {
     /// Checks an ECDSA signature over SHA-256 of `message`. A high s is always refused.
     ///

@@ -11,19 +11,20 @@ use crate::{
     sign::{BadSignature, Ed25519Signature, Ed25519VerifyingKey, P256Signature, VerifyingKey},
 };
 
-/// Avoids checking the same signature twice within a short time: a command is checked before it is logged and again
-/// when it is applied, and whenever another node forwards it. The cache holds hashes of key, message and signature.
+/// A provider that caches valid signatures, to avoid checking one twice within a short time: a command is checked
+/// before it is logged and again when it is applied, and whenever another node forwards it. The cache holds hashes of
+/// key, message and signature.
 #[derive(Debug)]
 pub struct Remembering<P> {
     inner: P,
     capacity: usize,
-    good: Mutex<Good>,
+    cache: Mutex<SignatureCache>,
 }
 
 #[derive(Debug, Default)]
-struct Good {
-    known: HashSet<Hash>,
-    in_order: VecDeque<Hash>,
+struct SignatureCache {
+    hashes: HashSet<Hash>,
+    insertion_order: VecDeque<Hash>,
 }
 
 impl<P> Remembering<P> {
@@ -32,31 +33,31 @@ impl<P> Remembering<P> {
         Self {
             inner,
             capacity,
-            good: Mutex::default(),
+            cache: Mutex::default(),
         }
     }
 
-    fn good(&self) -> std::sync::MutexGuard<'_, Good> {
+    fn cache(&self) -> std::sync::MutexGuard<'_, SignatureCache> {
         // A panic cannot leave the cache half changed, so a poisoned lock is still usable.
-        self.good.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<P: Verify> Verify for Remembering<P> {
     fn p256(&self, key: &VerifyingKey, message: &[u8], signature: &P256Signature) -> Result<(), BadSignature> {
-        let checked = hash_enc(&[key.spki(), message, signature]);
-        if self.good().known.contains(&checked) {
+        let cache_key = hash_enc(&[key.spki(), message, signature]);
+        if self.cache().hashes.contains(&cache_key) {
             return Ok(());
         }
         self.inner.p256(key, message, signature)?;
-        let mut good = self.good();
-        if good.known.insert(checked) {
-            good.in_order.push_back(checked);
+        let mut cache = self.cache();
+        if cache.hashes.insert(cache_key) {
+            cache.insertion_order.push_back(cache_key);
         }
-        if good.in_order.len() > self.capacity
-            && let Some(oldest) = good.in_order.pop_front()
+        if cache.insertion_order.len() > self.capacity
+            && let Some(oldest) = cache.insertion_order.pop_front()
         {
-            good.known.remove(&oldest);
+            cache.hashes.remove(&oldest);
         }
         Ok(())
     }
@@ -96,9 +97,9 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct CountingVerifier(AtomicUsize);
 
-    impl Verify for Counting {
+    impl Verify for CountingVerifier {
         fn p256(&self, key: &VerifyingKey, message: &[u8], signature: &P256Signature) -> Result<(), BadSignature> {
             self.0.fetch_add(1, Ordering::Relaxed);
             Portable.p256(key, message, signature)
@@ -116,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_cached_signature_does_not_validate_others() {
-        let (key, other, provider) = (key(1), key(2), Remembering::new(Counting::default(), 8));
+        let (key, other, provider) = (key(1), key(2), Remembering::new(CountingVerifier::default(), 8));
         let signature = key.sign(b"message");
         let check = |key: &SigningKey, message: &[u8], signature: &P256Signature| {
             provider.p256(key.verifying_key(), message, signature).is_ok()
@@ -142,7 +143,7 @@ mod tests {
                 .p256(key.verifying_key(), &[message], &key.sign(&[message]))
                 .unwrap();
         }
-        let good = provider.good();
-        assert_eq!((good.known.len(), good.in_order.len()), (4, 4));
+        let cache = provider.cache();
+        assert_eq!((cache.hashes.len(), cache.insertion_order.len()), (4, 4));
     }
 }

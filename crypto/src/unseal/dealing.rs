@@ -1,4 +1,5 @@
-//! How holders get their shares: each holder deals to all holders, and nobody ever knows the whole number.
+//! Distributed key generation, by which holders get their shares: each holder deals to all holders, and nobody ever
+//! knows the whole secret number.
 
 use p256::{ProjectivePoint, Scalar};
 use rand_core::CryptoRng;
@@ -23,8 +24,8 @@ const SEALED_LABEL: &[u8] = b"symbolon/v1/unseal/share";
 pub struct Dealing {
     /// The coefficients of the dealer's polynomial, times the generator. Their number is the number of parts needed.
     pub commitments: Vec<Point>,
-    /// Proves that the dealer knows the first coefficient. Without it, a dealer could choose that coefficient to cancel
-    /// those of others.
+    /// The proof that the dealer knows the first coefficient. Without it, a dealer could choose that coefficient to
+    /// cancel those of others.
     pub knowledge: Proof,
     /// For each holder: a point, and the sealed value of the polynomial at the holder's place.
     pub sealed: Vec<(Point, Vec<u8>)>,
@@ -48,7 +49,7 @@ pub enum BadDealing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("holder {dealer} dealt a wrong number to this one")]
 pub struct WrongShare {
-    /// The dealer's place, from 1.
+    /// The dealer's position among the holders, from 1.
     pub dealer: u16,
 }
 
@@ -74,10 +75,10 @@ impl Dealing {
             .map(|coefficient| to_bytes(&(ProjectivePoint::GENERATOR * coefficient)))
             .collect();
         let nonce = draw(rng);
-        let shown = to_bytes(&(ProjectivePoint::GENERATOR * *nonce));
+        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * *nonce));
         let first = polynomial.coefficients().first().copied().map(Zeroizing::new);
         let first = first.unwrap_or_default();
-        let asked = knowledge(ceremony, dealer, commitments.first().unwrap_or(&[0; 33]), &shown);
+        let proof_challenge = knowledge_challenge(ceremony, dealer, commitments.first().unwrap_or(&[0; 33]), &nonce_point);
         let mut sealed = Vec::with_capacity(holders.len());
         for (place, holder) in (1..).zip(holders) {
             let ephemeral = draw(rng);
@@ -90,7 +91,7 @@ impl Dealing {
         }
         Ok(Self {
             commitments,
-            knowledge: proof(&asked, &(*nonce + asked * *first)),
+            knowledge: proof(&proof_challenge, &(*nonce + proof_challenge * *first)),
             sealed,
         })
     }
@@ -108,15 +109,15 @@ impl Dealing {
         }
         let first = self.commitments.first().ok_or(BadDealing::Size)?;
         let point = parse(first).ok_or(BadDealing::Point)?;
-        let (asked, answer) = parse_proof(&self.knowledge).ok_or(BadDealing::Knowledge)?;
-        let shown = to_bytes(&(ProjectivePoint::GENERATOR * answer - point * asked));
-        let right = knowledge(ceremony, dealer, first, &shown) == asked;
+        let (proof_challenge, response) = parse_proof(&self.knowledge).ok_or(BadDealing::Knowledge)?;
+        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
+        let is_valid = knowledge_challenge(ceremony, dealer, first, &nonce_point) == proof_challenge;
         #[cfg(feature = "sabotage")]
-        let right = right || symbolon_sabotage::Bug::KnowledgeUnproved.on();
-        right.then_some(()).ok_or(BadDealing::Knowledge)
+        let is_valid = is_valid || symbolon_sabotage::Bug::KnowledgeUnproved.on();
+        is_valid.then_some(()).ok_or(BadDealing::Knowledge)
     }
 
-    /// The polynomial's value at `place`, times the generator.
+    /// Returns the polynomial's value at `place`, times the generator.
     fn at(&self, place: u16) -> Option<ProjectivePoint> {
         let x = Scalar::from(u64::from(place));
         self.commitments
@@ -128,7 +129,7 @@ impl Dealing {
     }
 }
 
-/// The public share of a holder: the secret share times the generator.
+/// Returns the public share of a holder: the secret share times the generator.
 #[must_use]
 pub fn public_share(dealings: &[Dealing], place: u16) -> Option<Point> {
     let sum = dealings
@@ -137,7 +138,7 @@ pub fn public_share(dealings: &[Dealing], place: u16) -> Option<Point> {
     Some(to_bytes(&sum))
 }
 
-/// The holders' public key: u times the generator.
+/// Returns the holders' public key: u times the generator.
 #[must_use]
 pub fn public_key(dealings: &[Dealing]) -> Option<Point> {
     public_share(dealings, 0)
@@ -164,14 +165,14 @@ impl Share {
     ) -> Result<Self, WrongShare> {
         let mut sum = Zeroizing::new(Scalar::ZERO);
         for (dealer, dealing) in (1..).zip(dealings) {
-            let value = opened(aead, key, ceremony, (dealer, place), dealing);
+            let value = open_dealt_value(aead, key, ceremony, (dealer, place), dealing);
             let value = value.filter(|value| dealing.at(place) == Some(ProjectivePoint::GENERATOR * **value));
             *sum += *value.ok_or(WrongShare { dealer })?;
         }
         Ok(Self { place, scalar: sum })
     }
 
-    /// The share as 32 bytes, for its holder to keep on paper.
+    /// Returns the share as 32 bytes, for its holder to keep on paper.
     #[must_use]
     pub fn to_bytes(&self) -> Secret<32> {
         Secret::fill(|bytes| bytes.copy_from_slice(scalar::to_bytes(&self.scalar).as_slice()))
@@ -181,12 +182,12 @@ impl Share {
     #[must_use]
     pub fn find(bytes: &Secret<32>, dealings: &[Dealing], holders: u16) -> Option<Self> {
         let scalar = Zeroizing::new(scalar::parse(bytes.expose())?);
-        let own = to_bytes(&(ProjectivePoint::GENERATOR * *scalar));
-        let place = (1..=holders).find(|place| public_share(dealings, *place) == Some(own))?;
+        let public = to_bytes(&(ProjectivePoint::GENERATOR * *scalar));
+        let place = (1..=holders).find(|place| public_share(dealings, *place) == Some(public))?;
         Some(Self { place, scalar })
     }
 
-    /// The holder's place, from 1.
+    /// Returns the holder's position among the holders, from 1.
     #[must_use]
     pub fn place(&self) -> u16 {
         self.place
@@ -199,7 +200,7 @@ impl std::fmt::Debug for Share {
     }
 }
 
-fn opened(
+fn open_dealt_value(
     aead: &(impl Aead + ?Sized),
     key: &SigningKey,
     ceremony: &Hash,
@@ -220,11 +221,11 @@ fn holder_point(holder: &VerifyingKey) -> ProjectivePoint {
     ProjectivePoint::from(*holder.point().as_affine())
 }
 
-fn knowledge(ceremony: &Hash, dealer: u16, first: &Point, shown: &Point) -> Scalar {
-    challenge(KNOWLEDGE_LABEL, &[ceremony, &dealer.to_be_bytes(), first, shown])
+fn knowledge_challenge(ceremony: &Hash, dealer: u16, first: &Point, nonce_point: &Point) -> Scalar {
+    challenge(KNOWLEDGE_LABEL, &[ceremony, &dealer.to_be_bytes(), first, nonce_point])
 }
 
-/// The key that seals one number. It encrypts nothing else, as `point` is drawn for this number only.
+/// Returns the key that seals one number. It encrypts nothing else, as `point` is drawn for this number only.
 fn sealing_key(shared: &ProjectivePoint, ceremony: &Hash, (dealer, place): (u16, u16), point: &Point) -> Secret<32> {
     let shared = Zeroizing::new(to_bytes(shared));
     Prk::extract(SEALED_LABEL, &[&*shared]).expand_enc(&[ceremony, &dealer.to_be_bytes(), &place.to_be_bytes(), point])

@@ -30,7 +30,7 @@ pub type Point = [u8; 33];
 /// A proof about discrete logarithms: challenge ‖ response.
 pub type Proof = [u8; 64];
 
-/// The bytes of a point. The points here are at infinity only with a probability of 2^-256.
+/// Encodes a point. The points here are at infinity only with a probability of 2^-256.
 fn to_bytes(point: &ProjectivePoint) -> Point {
     let encoded = point.to_affine().to_sec1_point(true);
     let mut bytes = [0; 33];
@@ -49,13 +49,13 @@ fn parse(bytes: &Point) -> Option<ProjectivePoint> {
     (!bool::from(point.is_identity())).then_some(point)
 }
 
-/// The challenge of a proof: a hash over all its public inputs.
-fn challenge(label: &[u8], about: &[&[u8]]) -> Scalar {
+/// Returns the challenge of a proof: a hash over all its public inputs.
+fn challenge(label: &[u8], inputs: &[&[u8]]) -> Scalar {
     #[expect(
         clippy::expect_used,
         reason = "expand_message fails only for an empty label or more than 255 blocks"
     )]
-    hash2curve::hash_to_scalar::<NistP256, ExpandMsgXmd<Sha256>, U48>(&[&enc(about)], &[label])
+    hash2curve::hash_to_scalar::<NistP256, ExpandMsgXmd<Sha256>, U48>(&[&enc(inputs)], &[label])
         .expect("48 bytes under a fixed label")
 }
 

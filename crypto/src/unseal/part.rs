@@ -15,7 +15,7 @@ const KEY_LABEL: &[u8] = b"symbolon/v1/unseal-key";
 const PROOF_LABEL: &[u8] = b"symbolon/v1/unseal/part";
 const DRAWN_LABEL: &[u8] = b"symbolon/v1/unseal/drawn";
 
-/// A point that a node drew, with the proof that the node knows its logarithm.
+/// A random point that a node chose, with the proof that the node knows its discrete logarithm.
 pub type DrawnPoint = [u8; 97];
 
 /// One node's own point, for one generation of the operators' keys.
@@ -36,12 +36,12 @@ impl NodePoint {
             false => (node, identity),
         };
         let (node, generation) = (node.to_be_bytes(), generation.to_be_bytes());
-        let about = enc(&[cluster, &node, identity, &generation]);
+        let hash_input = enc(&[cluster, &node, identity, &generation]);
         #[expect(
             clippy::expect_used,
             reason = "expand_message fails only for an empty label or more than 255 blocks"
         )]
-        let point = hash2curve::hash_from_bytes::<NistP256, ExpandMsgXmd<Sha256>>(&[&about], &[POINT_LABEL])
+        let point = hash2curve::hash_from_bytes::<NistP256, ExpandMsgXmd<Sha256>>(&[&hash_input], &[POINT_LABEL])
             .expect("96 bytes under a fixed label");
         Self {
             point,
@@ -49,44 +49,44 @@ impl NodePoint {
         }
     }
 
-    /// Draws another point for the same node, and computes its key at once from the holders' public key. The holders
-    /// find the same key later, from their parts for the drawn point. `None` if `public` is no point.
+    /// Draws another random point for the same node, and computes its key immediately from the holders' public key. The
+    /// holders' parts for the drawn point later yield the same key. Returns `None` if `public` is not a valid point.
     #[must_use]
     pub fn draw(&self, rng: &mut (impl CryptoRng + ?Sized), public: &Point) -> Option<(DrawnPoint, Secret<32>)> {
         let (secret, nonce) = (draw(rng), draw(rng));
         let point = to_bytes(&(ProjectivePoint::GENERATOR * *secret));
-        let asked = self.drawn_by(&point, &to_bytes(&(ProjectivePoint::GENERATOR * *nonce)));
+        let proof_challenge = self.drawn_point_challenge(&point, &to_bytes(&(ProjectivePoint::GENERATOR * *nonce)));
         let mut drawn = [0; 97];
         let (first, last) = drawn.split_at_mut(point.len());
         first.copy_from_slice(&point);
-        last.copy_from_slice(&proof(&asked, &(*nonce + asked * *secret)));
-        let whole = Zeroizing::new(to_bytes(&(parse(public)? * *secret)));
-        Some((drawn, self.key(&whole)))
+        last.copy_from_slice(&proof(&proof_challenge, &(*nonce + proof_challenge * *secret)));
+        let shared_point = Zeroizing::new(to_bytes(&(parse(public)? * *secret)));
+        Some((drawn, self.key(&shared_point)))
     }
 
-    /// Reads a point that this node drew. Without the proof that the node knows its logarithm, a node could ask for parts
-    /// of another node's key. `None` if the proof does not hold.
+    /// Parses and verifies a point that this node drew. Without the proof that the node knows its logarithm, a node
+    /// could ask for parts of another node's key. Returns `None` if the proof is invalid.
     #[must_use]
     pub fn drawn(&self, drawn: &DrawnPoint) -> Option<Self> {
         let encoded = drawn.first_chunk()?;
-        let (asked, answer) = parse_proof(drawn.last_chunk()?)?;
+        let (proof_challenge, response) = parse_proof(drawn.last_chunk()?)?;
         let point = parse(encoded)?;
-        let shown = to_bytes(&(ProjectivePoint::GENERATOR * answer - point * asked));
-        let proved = self.drawn_by(encoded, &shown) == asked;
+        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
+        let is_valid = self.drawn_point_challenge(encoded, &nonce_point) == proof_challenge;
         #[cfg(feature = "sabotage")]
-        let proved = proved || symbolon_sabotage::Bug::DrawnUnproved.on();
-        proved.then(|| Self {
+        let is_valid = is_valid || symbolon_sabotage::Bug::DrawnUnproved.on();
+        is_valid.then(|| Self {
             point,
             info: self.info.clone(),
         })
     }
 
-    fn drawn_by(&self, point: &Point, shown: &Point) -> Scalar {
-        challenge(DRAWN_LABEL, &[&to_bytes(&self.point), point, shown])
+    fn drawn_point_challenge(&self, point: &Point, nonce_point: &Point) -> Scalar {
+        challenge(DRAWN_LABEL, &[&to_bytes(&self.point), point, nonce_point])
     }
 
-    fn key(&self, whole: &Point) -> Secret<32> {
-        Prk::extract(KEY_LABEL, &[whole]).expand(&[&self.info])
+    fn key(&self, shared_point: &Point) -> Secret<32> {
+        Prk::extract(KEY_LABEL, &[shared_point]).expand(&[&self.info])
     }
 }
 
@@ -103,23 +103,23 @@ pub struct Part {
 pub struct WrongPart;
 
 impl Share {
-    /// This holder's part of the key of the node with the point `node`.
+    /// Returns this holder's part of the key of the node with the point `node`.
     #[must_use]
     pub fn part(&self, rng: &mut (impl CryptoRng + ?Sized), node: &NodePoint) -> Part {
         let value = Zeroizing::new(to_bytes(&(node.point * *self.scalar)));
-        let own = to_bytes(&(ProjectivePoint::GENERATOR * *self.scalar));
+        let public_share = to_bytes(&(ProjectivePoint::GENERATOR * *self.scalar));
         let nonce = draw(rng);
-        let shown = [ProjectivePoint::GENERATOR * *nonce, node.point * *nonce].map(|point| to_bytes(&point));
-        let asked = proved(node, &own, &value, &shown);
+        let nonce_points = [ProjectivePoint::GENERATOR * *nonce, node.point * *nonce].map(|point| to_bytes(&point));
+        let proof_challenge = part_challenge(node, &public_share, &value, &nonce_points);
         Part {
             value,
-            proof: proof(&asked, &(*nonce + asked * *self.scalar)),
+            proof: proof(&proof_challenge, &(*nonce + proof_challenge * *self.scalar)),
         }
     }
 }
 
 impl Part {
-    /// The bytes that are sent to the node: value ‖ proof.
+    /// Returns the bytes that are sent to the node: value ‖ proof.
     #[must_use]
     pub fn to_bytes(&self) -> Secret<97> {
         Secret::fill(|bytes| {
@@ -129,24 +129,24 @@ impl Part {
         })
     }
 
-    /// Reads the bytes of a part and checks that the holder of the public share `own` made it for this node.
+    /// Reads the bytes of a part and checks that the holder of the public share `public_share` made it for this node.
     ///
     /// # Errors
     /// [`WrongPart`].
-    pub fn check(bytes: &Secret<97>, node: &NodePoint, own: &Point) -> Result<Self, WrongPart> {
+    pub fn check(bytes: &Secret<97>, node: &NodePoint, public_share: &Point) -> Result<Self, WrongPart> {
         let bytes = bytes.expose();
         let value = Zeroizing::new(*bytes.first_chunk::<33>().ok_or(WrongPart)?);
         let proof = *bytes.last_chunk::<64>().ok_or(WrongPart)?;
-        let (point, public) = (parse(&value).ok_or(WrongPart)?, parse(own).ok_or(WrongPart)?);
-        let (asked, answer) = parse_proof(&proof).ok_or(WrongPart)?;
-        let shown = [
-            ProjectivePoint::GENERATOR * answer - public * asked,
-            node.point * answer - point * asked,
+        let (point, public) = (parse(&value).ok_or(WrongPart)?, parse(public_share).ok_or(WrongPart)?);
+        let (proof_challenge, response) = parse_proof(&proof).ok_or(WrongPart)?;
+        let nonce_points = [
+            ProjectivePoint::GENERATOR * response - public * proof_challenge,
+            node.point * response - point * proof_challenge,
         ];
-        let right = proved(node, own, &value, &shown.map(|point| to_bytes(&point))) == asked;
+        let is_valid = part_challenge(node, public_share, &value, &nonce_points.map(|point| to_bytes(&point))) == proof_challenge;
         #[cfg(feature = "sabotage")]
-        let right = right || symbolon_sabotage::Bug::PartUnchecked.on();
-        right.then_some(Self { value, proof }).ok_or(WrongPart)
+        let is_valid = is_valid || symbolon_sabotage::Bug::PartUnchecked.on();
+        is_valid.then_some(Self { value, proof }).ok_or(WrongPart)
     }
 }
 
@@ -156,17 +156,17 @@ impl std::fmt::Debug for Part {
     }
 }
 
-/// The operators' part of a node's key (Y), from exactly the needed number of checked parts. Each comes with its
-/// holder's place; places are ascending and distinct.
+/// Computes the operators' part of a node's key (Y), from exactly the needed number of checked parts. Each comes with
+/// its holder's place; places are ascending and distinct.
 #[must_use]
 pub fn combine(node: &NodePoint, parts: &[(u16, &Part)]) -> Secret<32> {
     let lagrange = Lagrange::new(parts.iter().map(|(place, _)| *place).collect());
     let values = parts.iter().filter_map(|(_, part)| parse(&part.value));
-    let whole = Zeroizing::new(to_bytes(&lagrange.combine_points(values)));
-    node.key(&whole)
+    let shared_point = Zeroizing::new(to_bytes(&lagrange.combine_points(values)));
+    node.key(&shared_point)
 }
 
-fn proved(node: &NodePoint, own: &Point, value: &Point, [of_generator, of_node]: &[Point; 2]) -> Scalar {
+fn part_challenge(node: &NodePoint, public_share: &Point, value: &Point, [of_generator, of_node]: &[Point; 2]) -> Scalar {
     let node = to_bytes(&node.point);
-    challenge(PROOF_LABEL, &[&node, own, value, of_generator, of_node])
+    challenge(PROOF_LABEL, &[&node, public_share, value, of_generator, of_node])
 }

@@ -36,7 +36,8 @@ impl Holders {
         Share::collect(&Portable, key, &CEREMONY, place, &self.dealings).unwrap()
     }
 
-    /// The key of a node from the parts of the holders at `places`; each part is checked as the node would check it.
+    /// Returns the key of a node from the parts of the holders at `places`; each part is checked as the node would
+    /// check it.
     fn key(&mut self, node: &NodePoint, places: &[u16]) -> Secret<32> {
         let parts: Vec<(u16, Part)> = places
             .iter()
@@ -89,12 +90,12 @@ fn a_part_counts_only_at_its_node_and_only_for_its_holder() {
     assert_eq!(Part::check(&sent, &node(1, 2), &own(1)).unwrap_err(), WrongPart);
     assert_eq!(Part::check(&sent, &node(1, 1), &own(2)).unwrap_err(), WrongPart);
     for byte in [1, 40, 90] {
-        let bent = Secret::fill(|bytes: &mut [u8; 97]| {
+        let corrupted = Secret::fill(|bytes: &mut [u8; 97]| {
             bytes.copy_from_slice(sent.expose());
             bytes[byte] ^= 1;
         });
         assert_eq!(
-            Part::check(&bent, &node(1, 1), &own(1)).unwrap_err(),
+            Part::check(&corrupted, &node(1, 1), &own(1)).unwrap_err(),
             WrongPart,
             "byte {byte}"
         );

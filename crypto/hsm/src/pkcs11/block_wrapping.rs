@@ -10,9 +10,9 @@ use crate::{
 };
 
 /// The initial value of RFC 3394 (2.2.3.1), which a valid wrapping yields in addition to the secret.
-const CHECK: u64 = 0xa6a6_a6a6_a6a6_a6a6;
+const INITIAL_VALUE: u64 = 0xa6a6_a6a6_a6a6_a6a6;
 /// The number of half blocks in a secret.
-const HALVES: usize = SECRET_BYTES / 8;
+const HALF_BLOCKS: usize = SECRET_BYTES / 8;
 const ROUNDS: usize = 6;
 const _: () = assert!(WRAPPED_BYTES == SECRET_BYTES + 8);
 
@@ -24,11 +24,11 @@ pub(super) fn wrap<E>(
     secret: &Secret<SECRET_BYTES>,
     mut encrypt: impl FnMut(Block) -> Result<Block, E>,
 ) -> Result<Wrapped, E> {
-    let mut halves = Zeroizing::new([0_u64; HALVES]);
+    let mut halves = Zeroizing::new([0_u64; HALF_BLOCKS]);
     for (half, bytes) in halves.iter_mut().zip(secret.expose().as_chunks::<8>().0) {
         *half = u64::from_be_bytes(*bytes);
     }
-    let (mut check, mut step) = (CHECK, 0);
+    let (mut check, mut step) = (INITIAL_VALUE, 0);
     for _ in 0..ROUNDS {
         for half in halves.iter_mut() {
             step += 1;
@@ -37,20 +37,21 @@ pub(super) fn wrap<E>(
         }
     }
     let mut wrapped = [0; WRAPPED_BYTES];
-    let places = wrapped.as_chunks_mut::<8>().0;
-    for (place, half) in places.iter_mut().zip([check].iter().chain(halves.iter())) {
-        *place = half.to_be_bytes();
+    let output_chunks = wrapped.as_chunks_mut::<8>().0;
+    for (chunk, half) in output_chunks.iter_mut().zip([check].iter().chain(halves.iter())) {
+        *chunk = half.to_be_bytes();
     }
     Ok(wrapped)
 }
 
-/// Unwraps with a token that decrypts one block at a time. `None` if the bytes are damaged or another key wrapped them.
+/// Unwraps with a token that decrypts one block at a time. Returns `None` if the bytes are damaged or another key
+/// wrapped them.
 pub(super) fn unwrap<E>(
     wrapped: &Wrapped,
     mut decrypt: impl FnMut(Block) -> Result<Block, E>,
 ) -> Result<Option<Secret<SECRET_BYTES>>, E> {
-    let mut halves = Zeroizing::new([0_u64; HALVES]);
-    let (mut check, mut step) = (0, (ROUNDS * HALVES) as u64);
+    let mut halves = Zeroizing::new([0_u64; HALF_BLOCKS]);
+    let (mut check, mut step) = (0, (ROUNDS * HALF_BLOCKS) as u64);
     let chunks = wrapped.as_chunks::<8>().0;
     for (half, bytes) in [&mut check].into_iter().chain(halves.iter_mut()).zip(chunks) {
         *half = u64::from_be_bytes(*bytes);
@@ -61,12 +62,12 @@ pub(super) fn unwrap<E>(
             step -= 1;
         }
     }
-    if check != CHECK {
+    if check != INITIAL_VALUE {
         return Ok(None);
     }
     Ok(Some(Secret::fill(|bytes: &mut [u8; SECRET_BYTES]| {
-        for (place, half) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(halves.iter()) {
-            *place = half.to_be_bytes();
+        for (chunk, half) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(halves.iter()) {
+            *chunk = half.to_be_bytes();
         }
     })))
 }

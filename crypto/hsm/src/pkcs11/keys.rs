@@ -21,7 +21,7 @@ const P256_PARAMS: [u8; 10] = [0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0
 /// The size of an AES-256 key, in bytes.
 const AES_256_BYTES: Ulong = Ulong::new(32);
 
-/// The PKCS#11 attribute for a flag.
+/// Returns the PKCS#11 attribute for a flag.
 fn attribute(flag: Flag, value: bool) -> Attribute {
     match flag {
         Flag::Token => Attribute::Token(value),
@@ -48,11 +48,11 @@ fn attribute_type(flag: Flag) -> AttributeType {
     attribute(flag, false).attribute_type()
 }
 
-fn flag_of(stated: &Attribute) -> Option<(Flag, bool)> {
-    let states = |flag: Flag, value: bool| (attribute(flag, value) == *stated).then_some((flag, value));
+fn flag_of(reported: &Attribute) -> Option<(Flag, bool)> {
+    let matching = |flag: Flag, value: bool| (attribute(flag, value) == *reported).then_some((flag, value));
     Flag::ALL
         .into_iter()
-        .find_map(|flag| states(flag, true).or_else(|| states(flag, false)))
+        .find_map(|flag| matching(flag, true).or_else(|| matching(flag, false)))
 }
 
 /// The flags that a template may set for a private key and for a secret key. The token sets CKA_ALWAYS_SENSITIVE,
@@ -84,49 +84,50 @@ const SECRET_KEY_FLAGS: [Flag; 12] = [
     Flag::Unwrap,
 ];
 
-/// How much a template states.
+/// The set of attributes that a key template specifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stated {
+pub(super) enum TemplateDetail {
     /// Every attribute, so that the token's defaults do not matter.
     All,
-    /// What the key needs. Some tokens, such as AWS CloudHSM, refuse attributes that they do not know or do not change.
+    /// Only the attributes that the key needs. Some tokens, such as AWS CloudHSM, reject attributes that they do not
+    /// know or do not change.
     Needed,
 }
 
-/// Makes a key from a template that states everything, or else from a short one if the token refuses attributes. The
+/// Generates a key from a template with all attributes, or else from a short one if the token rejects attributes. The
 /// caller checks the attributes of the key in either case.
-pub(super) fn make<T>(make: impl Fn(Stated) -> Result<T, TokenError>) -> Result<T, TokenError> {
-    match make(Stated::All) {
+pub(super) fn generate_with_fallback<T>(generate: impl Fn(TemplateDetail) -> Result<T, TokenError>) -> Result<T, TokenError> {
+    match generate(TemplateDetail::All) {
         Err(TokenError::Pkcs11(
             RvError::TemplateInconsistent
             | RvError::AttributeTypeInvalid
             | RvError::AttributeValueInvalid
             | RvError::AttributeReadOnly,
             _,
-        )) => make(Stated::Needed),
-        made => made,
+        )) => generate(TemplateDetail::Needed),
+        result => result,
     }
 }
 
-fn template(label: &KeyLabel, purpose: Purpose, flags: &[Flag], stated: Stated) -> Vec<Attribute> {
+fn template(label: &KeyLabel, purpose: Purpose, flags: &[Flag], detail: TemplateDetail) -> Vec<Attribute> {
     let name = label.as_str().as_bytes().to_vec();
     let mut template = vec![Attribute::Label(name.clone()), Attribute::Id(name)];
-    let needed = |flag: &&Flag| stated == Stated::All || purpose.requires(**flag) || **flag == Flag::Extractable;
+    let needed = |flag: &&Flag| detail == TemplateDetail::All || purpose.requires(**flag) || **flag == Flag::Extractable;
     let flags = flags.iter().filter(needed);
     template.extend(flags.map(|flag| attribute(*flag, purpose.requires(*flag))));
-    if stated == Stated::All {
+    if detail == TemplateDetail::All {
         template.push(attribute(Flag::Derive, false));
     }
     template
 }
 
-/// The template for the private half of an identity key.
-pub(super) fn identity_template(label: &KeyLabel, stated: Stated) -> Vec<Attribute> {
-    template(label, Purpose::Identity, &PRIVATE_KEY_FLAGS, stated)
+/// Returns the template for the private half of an identity key.
+pub(super) fn identity_template(label: &KeyLabel, detail: TemplateDetail) -> Vec<Attribute> {
+    template(label, Purpose::Identity, &PRIVATE_KEY_FLAGS, detail)
 }
 
-/// The template for the public half, a separate object with the same label.
-pub(super) fn public_template(label: &KeyLabel, stated: Stated) -> Vec<Attribute> {
+/// Returns the template for the public half, a separate object with the same label.
+pub(super) fn public_template(label: &KeyLabel, detail: TemplateDetail) -> Vec<Attribute> {
     let name = label.as_str().as_bytes().to_vec();
     let mut template = vec![
         Attribute::Label(name.clone()),
@@ -135,7 +136,7 @@ pub(super) fn public_template(label: &KeyLabel, stated: Stated) -> Vec<Attribute
         Attribute::Token(true),
         Attribute::Verify(true),
     ];
-    if stated == Stated::All {
+    if detail == TemplateDetail::All {
         template.extend([
             Attribute::Private(false),
             Attribute::Modifiable(false),
@@ -146,9 +147,9 @@ pub(super) fn public_template(label: &KeyLabel, stated: Stated) -> Vec<Attribute
     template
 }
 
-/// The template for a wrapping key.
-pub(super) fn wrapping_template(label: &KeyLabel, purpose: Purpose, stated: Stated) -> Vec<Attribute> {
-    let mut template = template(label, purpose, &SECRET_KEY_FLAGS, stated);
+/// Returns the template for a wrapping key.
+pub(super) fn wrapping_template(label: &KeyLabel, purpose: Purpose, detail: TemplateDetail) -> Vec<Attribute> {
+    let mut template = template(label, purpose, &SECRET_KEY_FLAGS, detail);
     template.extend([
         Attribute::Class(ObjectClass::SECRET_KEY),
         Attribute::KeyType(KeyType::AES),
@@ -172,7 +173,7 @@ const SESSION_KEY_FLAGS: [Flag; 10] = [
     Flag::Unwrap,
 ];
 
-/// The template for a session key: private, sensitive, destroyed with the session, and fit only for `uses`.
+/// Returns the template for a session key: private, sensitive, destroyed with the session, and fit only for `uses`.
 pub(super) fn temporary_template(key_type: KeyType, extractable: bool, uses: &[Flag]) -> Vec<Attribute> {
     let mut template = vec![Attribute::Class(ObjectClass::SECRET_KEY), Attribute::KeyType(key_type)];
     template.extend(SESSION_KEY_FLAGS.map(|flag| {
@@ -186,19 +187,19 @@ pub(super) fn temporary_template(key_type: KeyType, extractable: bool, uses: &[F
     template
 }
 
-fn named(label: &KeyLabel) -> Attribute {
+fn label_attribute(label: &KeyLabel) -> Attribute {
     Attribute::Label(label.as_str().as_bytes().to_vec())
 }
 
-/// All objects with the label `label`.
-pub(super) fn all(session: &Session, label: &KeyLabel) -> Result<Vec<ObjectHandle>, TokenError> {
-    session.find_objects(&[Attribute::Token(true), named(label)])
+/// Returns all objects with the label `label`.
+pub(super) fn find_all(session: &Session, label: &KeyLabel) -> Result<Vec<ObjectHandle>, TokenError> {
+    session.find_objects(&[Attribute::Token(true), label_attribute(label)])
 }
 
-/// The only object of `class` with the label `label`.
+/// Returns the only object of `class` with the label `label`.
 pub(super) fn find(session: &Session, label: &KeyLabel, class: ObjectClass) -> Result<ObjectHandle, CallError> {
-    let found = session.find_objects(&[Attribute::Token(true), named(label), Attribute::Class(class)])?;
-    match found.as_slice() {
+    let objects = session.find_objects(&[Attribute::Token(true), label_attribute(label), Attribute::Class(class)])?;
+    match objects.as_slice() {
         [] => Err(RootError::KeyMissing { label: label.clone() }.into()),
         [key] => Ok(*key),
         several => Err(RootError::KeyAmbiguous {
@@ -216,7 +217,8 @@ fn object_class(purpose: Purpose) -> ObjectClass {
     }
 }
 
-/// The key with the label `label`, if it has the class that `purpose` needs; otherwise the error names its actual kind.
+/// Returns the key with the label `label`, if it has the class that `purpose` needs; otherwise the error names its
+/// actual kind.
 pub(super) fn find_for(session: &Session, label: &KeyLabel, purpose: Purpose) -> Result<ObjectHandle, CallError> {
     match find(session, label, object_class(purpose)) {
         Err(CallError::Root(RootError::KeyMissing { .. })) => {
@@ -235,7 +237,7 @@ pub(super) fn find_for(session: &Session, label: &KeyLabel, purpose: Purpose) ->
     }
 }
 
-/// The attributes that the token reports for the private or secret key with the label `label`.
+/// Returns the attributes that the token reports for the private or secret key with the label `label`.
 pub(super) fn attributes(session: &Session, label: &KeyLabel) -> Result<KeyAttributes, CallError> {
     let private = find(session, label, ObjectClass::PRIVATE_KEY);
     let key = match private {
@@ -249,23 +251,23 @@ pub(super) fn attributes(session: &Session, label: &KeyLabel) -> Result<KeyAttri
         AttributeType::EcParams,
         AttributeType::ValueLen,
     ]);
-    let stated = session.get_attributes(key, &wanted)?;
+    let reported = session.get_attributes(key, &wanted)?;
     Ok(KeyAttributes {
-        class: class_of(&stated),
-        flags: stated.iter().filter_map(flag_of).collect(),
+        class: class_of(&reported),
+        flags: reported.iter().filter_map(flag_of).collect(),
     })
 }
 
-fn class_of(stated: &[Attribute]) -> KeyClass {
-    let says = |attribute: Attribute| stated.contains(&attribute);
-    if says(Attribute::Class(ObjectClass::PRIVATE_KEY))
-        && says(Attribute::KeyType(KeyType::EC))
-        && says(Attribute::EcParams(P256_PARAMS.to_vec()))
+fn class_of(reported: &[Attribute]) -> KeyClass {
+    let has = |attribute: Attribute| reported.contains(&attribute);
+    if has(Attribute::Class(ObjectClass::PRIVATE_KEY))
+        && has(Attribute::KeyType(KeyType::EC))
+        && has(Attribute::EcParams(P256_PARAMS.to_vec()))
     {
         KeyClass::P256Private
-    } else if says(Attribute::Class(ObjectClass::SECRET_KEY))
-        && says(Attribute::KeyType(KeyType::AES))
-        && says(Attribute::ValueLen(AES_256_BYTES))
+    } else if has(Attribute::Class(ObjectClass::SECRET_KEY))
+        && has(Attribute::KeyType(KeyType::AES))
+        && has(Attribute::ValueLen(AES_256_BYTES))
     {
         KeyClass::Aes256
     } else {
@@ -273,10 +275,10 @@ fn class_of(stated: &[Attribute]) -> KeyClass {
     }
 }
 
-/// The point of a public key, if the token reports it.
+/// Returns the point of a public key, if the token reports it.
 pub(super) fn ec_point(session: &Session, key: ObjectHandle) -> Result<Option<Vec<u8>>, TokenError> {
-    let stated = session.get_attributes(key, &[AttributeType::EcPoint])?;
-    Ok(stated.into_iter().find_map(|attribute| match attribute {
+    let reported = session.get_attributes(key, &[AttributeType::EcPoint])?;
+    Ok(reported.into_iter().find_map(|attribute| match attribute {
         Attribute::EcPoint(point) => Some(point),
         _ => None,
     }))
@@ -284,16 +286,16 @@ pub(super) fn ec_point(session: &Session, key: ObjectHandle) -> Result<Option<Ve
 
 /// Destroys all objects with the label `label`, secret ones first: if this is interrupted, only public keys remain.
 pub(super) fn destroy(session: &Session, label: &KeyLabel) -> Result<(), CallError> {
-    let found = all(session, label)?;
-    if found.is_empty() {
+    let objects = find_all(session, label)?;
+    if objects.is_empty() {
         return Err(RootError::KeyMissing { label: label.clone() }.into());
     }
-    let public = session.find_objects(&[named(label), Attribute::Class(ObjectClass::PUBLIC_KEY)])?;
-    let secret = found.iter().filter(|object| !public.contains(object));
+    let public = session.find_objects(&[label_attribute(label), Attribute::Class(ObjectClass::PUBLIC_KEY)])?;
+    let secret = objects.iter().filter(|object| !public.contains(object));
     for object in secret.chain(&public) {
         session.destroy_object(*object)?;
     }
-    if all(session, label)?.is_empty() {
+    if find_all(session, label)?.is_empty() {
         Ok(())
     } else {
         Err(RootError::StillThere { label: label.clone() }.into())

@@ -41,7 +41,7 @@ pub enum TokenSelector {
 }
 
 impl TokenSelector {
-    fn fits(&self, info: &RootInfo) -> bool {
+    fn matches_token(&self, info: &RootInfo) -> bool {
         match self {
             Self::Label(label) => *label == info.label,
             Self::Serial(serial) => *serial == info.serial,
@@ -58,8 +58,8 @@ impl fmt::Display for TokenSelector {
     }
 }
 
-/// The error of one call: either an error from the token, which [`Pkcs11Root::ask`] must still classify, or an error
-/// that this crate detected.
+/// The error of one call: either an error from the token, which [`Pkcs11Root::with_session`] must still classify, or an
+/// error that this crate detected.
 enum CallError {
     Token(TokenError),
     Root(RootError),
@@ -95,63 +95,63 @@ impl Pkcs11Root {
     /// [`RootError::PinNotSet`].
     pub fn open(path: &Path, token: &TokenSelector, pin: Pin) -> Result<Self, RootError> {
         let module = Module::load(path)?;
-        let mut calls = module.lock();
-        let (slot, info) = find_token(calls.pkcs11(), token)?;
-        if calls.session(slot).is_some() {
+        let mut access = module.lock();
+        let (slot, info) = find_token(access.pkcs11(), token)?;
+        if access.session(slot).is_some() {
             return Err(RootError::AlreadyOpen { token: token.clone() });
         }
         // Without this check, a service that restarts repeatedly with a wrong PIN would lock its own token.
-        let last = calls
+        let is_final_try = access
             .pkcs11()
             .get_token_info(slot)
             .is_ok_and(|info| info.user_pin_final_try());
-        if last {
+        if is_final_try {
             return Err(RootError::LastTry { token: token.clone() });
         }
         let open = || -> Result<Session, TokenError> {
-            let session = calls.pkcs11().open_rw_session(slot)?;
+            let session = access.pkcs11().open_rw_session(slot)?;
             session.login(UserType::User, Some(pin.as_auth()))?;
             Ok(session)
         };
-        let session = open().map_err(|error| refused_login(token, error))?;
-        calls.keep(slot, session);
-        drop(calls);
+        let session = open().map_err(|error| login_error(token, error))?;
+        access.store_session(slot, session);
+        drop(access);
         Ok(Self { module, slot, info })
     }
 
     /// Makes one call, with exclusive access to the module, and classifies its error.
-    fn ask<T>(
+    fn with_session<T>(
         &self,
         during: Operation,
-        question: impl FnOnce(&Session) -> Result<T, CallError>,
+        operation: impl FnOnce(&Session) -> Result<T, CallError>,
     ) -> Result<T, RootError> {
-        let calls = self.module.lock();
-        let Some(session) = calls.session(self.slot) else {
+        let access = self.module.lock();
+        let Some(session) = access.session(self.slot) else {
             return Err(RootError::TokenGone { during });
         };
-        question(session).map_err(|trouble| match trouble {
-            _ if !self.is_there(calls.pkcs11(), session) => RootError::TokenGone { during },
+        operation(session).map_err(|call_error| match call_error {
+            _ if !self.is_present(access.pkcs11(), session) => RootError::TokenGone { during },
             CallError::Token(source) => RootError::Refused { during, source },
             CallError::Root(error) => error,
         })
     }
 
-    /// Whether the slot still has the token that was opened, and the session is still logged in. This is checked after
-    /// every failure, not only after error codes that suggest it: a search on a missing token may succeed and find
-    /// nothing (as with SoftHSM).
-    fn is_there(&self, pkcs11: &Pkcs11, session: &Session) -> bool {
+    /// Returns whether the slot still has the token that was opened, and the session is still logged in. This is
+    /// checked after every failure, not only after error codes that suggest it: a search on a missing token may succeed
+    /// and find nothing (as with SoftHSM).
+    fn is_present(&self, pkcs11: &Pkcs11, session: &Session) -> bool {
         describe(pkcs11, self.slot).is_ok_and(|info| info == self.info)
             && session
                 .get_session_info()
                 .is_ok_and(|info| matches!(info.session_state(), SessionState::RwUser))
     }
 
-    /// How the token can wrap secrets. This is checked before any key is generated, so that no unusable key occupies a
-    /// label.
-    fn wraps_by(&self) -> Result<Purpose, RootError> {
-        let calls = self.module.lock();
-        let has = calls.pkcs11().get_mechanism_list(self.slot);
-        wrapping_with(&has.map_err(refused(Operation::Generate))?)
+    /// Returns the way in which the token can wrap secrets. This is checked before any key is generated, so that no
+    /// unusable key occupies a label.
+    fn supported_wrapping(&self) -> Result<Purpose, RootError> {
+        let access = self.module.lock();
+        let mechanisms = access.pkcs11().get_mechanism_list(self.slot);
+        choose_wrapping(&mechanisms.map_err(refused(Operation::Generate))?)
     }
 
     fn generate(
@@ -160,8 +160,8 @@ impl Pkcs11Root {
         purpose: Purpose,
         make: impl FnOnce(&Session) -> Result<(), TokenError>,
     ) -> Result<(), RootError> {
-        self.ask(Operation::Generate, |session| {
-            if !keys::all(session, label)?.is_empty() {
+        self.with_session(Operation::Generate, |session| {
+            if !keys::find_all(session, label)?.is_empty() {
                 return Err(RootError::KeyExists { label: label.clone() }.into());
             }
             make(session)?;
@@ -185,20 +185,20 @@ impl RootOfTrust for Pkcs11Root {
     }
 
     fn info(&self) -> Result<RootInfo, RootError> {
-        let calls = self.module.lock();
-        let info = describe(calls.pkcs11(), self.slot).ok();
+        let access = self.module.lock();
+        let info = describe(access.pkcs11(), self.slot).ok();
         info.filter(|info| *info == self.info).ok_or(RootError::TokenGone {
             during: Operation::Info,
         })
     }
 
     fn generate_identity_key(&self, label: &KeyLabel) -> Result<Vec<u8>, RootError> {
-        self.wraps_by()?;
+        self.supported_wrapping()?;
         self.generate(label, Purpose::Identity, |session| {
-            keys::make(|stated| {
+            keys::generate_with_fallback(|detail| {
                 let (public, private) = (
-                    keys::public_template(label, stated),
-                    keys::identity_template(label, stated),
+                    keys::public_template(label, detail),
+                    keys::identity_template(label, detail),
                 );
                 session.generate_key_pair(&Mechanism::EccKeyPairGen, &public, &private)
             })
@@ -208,10 +208,10 @@ impl RootOfTrust for Pkcs11Root {
     }
 
     fn generate_wrapping_key(&self, label: &KeyLabel) -> Result<(), RootError> {
-        let purpose = self.wraps_by()?;
+        let purpose = self.supported_wrapping()?;
         self.generate(label, purpose, |session| {
-            keys::make(|stated| {
-                let template = keys::wrapping_template(label, purpose, stated);
+            keys::generate_with_fallback(|detail| {
+                let template = keys::wrapping_template(label, purpose, detail);
                 session.generate_key(&Mechanism::AesKeyGen, &template)
             })
             .map(drop)
@@ -219,7 +219,7 @@ impl RootOfTrust for Pkcs11Root {
     }
 
     fn public_key(&self, label: &KeyLabel) -> Result<Vec<u8>, RootError> {
-        self.ask(Operation::PublicKey, |session| {
+        self.with_session(Operation::PublicKey, |session| {
             let key = keys::find(session, label, ObjectClass::PUBLIC_KEY)?;
             let spki = keys::ec_point(session, key)?.and_then(|point| ecdsa::spki_of_point(&point));
             spki.ok_or_else(|| RootError::BadPublicKey { label: label.clone() }.into())
@@ -227,7 +227,7 @@ impl RootOfTrust for Pkcs11Root {
     }
 
     fn sign(&self, label: &KeyLabel, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], RootError> {
-        self.ask(Operation::Sign, |session| {
+        self.with_session(Operation::Sign, |session| {
             let key = keys::find_for(session, label, Purpose::Identity)?;
             let signature = session.sign(&Mechanism::Ecdsa, key, &sha256(message))?;
             ecdsa::low_s(&signature).ok_or_else(|| RootError::BadSignature { label: label.clone() }.into())
@@ -235,12 +235,12 @@ impl RootOfTrust for Pkcs11Root {
     }
 
     fn wrap(&self, label: &KeyLabel, secret: &Secret<SECRET_BYTES>) -> Result<Wrapped, RootError> {
-        self.ask(Operation::Wrap, |session| {
+        self.with_session(Operation::Wrap, |session| {
             let key = keys::find_for(session, label, Purpose::Wrapping)?;
-            let by = keys::attributes(session, label)?.wrapping_purpose();
-            let wrapped = wrapping::wrap(session, (key, by), secret)?;
+            let purpose = keys::attributes(session, label)?.wrapping_purpose();
+            let wrapped = wrapping::wrap(session, (key, purpose), secret)?;
             // Check now: a wrapping error would otherwise show only when the secret is needed again and is lost.
-            if !wrapping::unwrap(session, (key, by), label, &wrapped)?.ct_eq(secret) {
+            if !wrapping::unwrap(session, (key, purpose), label, &wrapped)?.ct_eq(secret) {
                 return Err(RootError::WrappedRefused { label: label.clone() }.into());
             }
             Ok(wrapped)
@@ -251,28 +251,28 @@ impl RootOfTrust for Pkcs11Root {
         let wrapped: &Wrapped = wrapped
             .try_into()
             .map_err(|_| RootError::WrappedLength { found: wrapped.len() })?;
-        self.ask(Operation::Unwrap, |session| {
+        self.with_session(Operation::Unwrap, |session| {
             let key = keys::find_for(session, label, Purpose::Wrapping)?;
-            let by = keys::attributes(session, label)?.wrapping_purpose();
-            wrapping::unwrap(session, (key, by), label, wrapped)
+            let purpose = keys::attributes(session, label)?.wrapping_purpose();
+            wrapping::unwrap(session, (key, purpose), label, wrapped)
         })
     }
 
     fn destroy(&self, label: &KeyLabel) -> Result<(), RootError> {
-        self.ask(Operation::Destroy, |session| keys::destroy(session, label))
+        self.with_session(Operation::Destroy, |session| keys::destroy(session, label))
     }
 
     fn attributes(&self, label: &KeyLabel) -> Result<KeyAttributes, RootError> {
-        self.ask(Operation::Attributes, |session| keys::attributes(session, label))
+        self.with_session(Operation::Attributes, |session| keys::attributes(session, label))
     }
 
     fn verify_attributes(&self, label: &KeyLabel, purpose: Purpose) -> Result<(), RootError> {
-        let found = self.attributes(label)?;
+        let reported = self.attributes(label)?;
         let purpose = match purpose {
-            Purpose::Wrapping => found.wrapping_purpose(),
+            Purpose::Wrapping => reported.wrapping_purpose(),
             purpose => purpose,
         };
-        found.must_fit(label, purpose)
+        reported.check_purpose(label, purpose)
     }
 }
 
@@ -291,7 +291,7 @@ impl fmt::Debug for Pkcs11Root {
     }
 }
 
-/// The description of the token in `slot`.
+/// Returns the description of the token in `slot`.
 fn describe(pkcs11: &Pkcs11, slot: Slot) -> Result<RootInfo, TokenError> {
     let info = pkcs11.get_token_info(slot)?;
     Ok(RootInfo {
@@ -303,38 +303,38 @@ fn describe(pkcs11: &Pkcs11, slot: Slot) -> Result<RootInfo, TokenError> {
     })
 }
 
-/// The only slot whose token matches. Slots whose token does not respond are skipped, so that a broken token does not
-/// prevent the use of another.
+/// Returns the only slot whose token matches. Slots whose token does not respond are skipped, so that a broken token
+/// does not prevent the use of another.
 fn find_token(pkcs11: &Pkcs11, token: &TokenSelector) -> Result<(Slot, RootInfo), RootError> {
     let slots = pkcs11.get_slots_with_token().map_err(refused(Operation::Open))?;
-    let fitting = slots
+    let candidates = slots
         .into_iter()
         .filter_map(|slot| Some((slot, describe(pkcs11, slot).ok()?)))
-        .filter(|(_, info)| token.fits(info));
-    let mut fitting: Vec<(Slot, RootInfo)> = fitting.collect();
-    match fitting.len() {
-        0 | 1 => fitting
+        .filter(|(_, info)| token.matches_token(info));
+    let mut candidates: Vec<(Slot, RootInfo)> = candidates.collect();
+    match candidates.len() {
+        0 | 1 => candidates
             .pop()
             .ok_or_else(|| RootError::TokenNotFound { token: token.clone() }),
         count => Err(RootError::TokenAmbiguous {
             token: token.clone(),
             count,
-            serials: fitting.into_iter().map(|(_, info)| info.serial).collect(),
+            serials: candidates.into_iter().map(|(_, info)| info.serial).collect(),
         }),
     }
 }
 
-fn wrapping_with(has: &[MechanismType]) -> Result<Purpose, RootError> {
+fn choose_wrapping(mechanisms: &[MechanismType]) -> Result<Purpose, RootError> {
     let needed = [
         (MechanismType::ECC_KEY_PAIR_GEN, "CKM_EC_KEY_PAIR_GEN"),
         (MechanismType::ECDSA, "CKM_ECDSA"),
         (MechanismType::AES_KEY_GEN, "CKM_AES_KEY_GEN"),
     ];
     let (wraps, encrypts) = (
-        has.contains(&MechanismType::AES_KEY_WRAP),
-        has.contains(&MechanismType::AES_ECB),
+        mechanisms.contains(&MechanismType::AES_KEY_WRAP),
+        mechanisms.contains(&MechanismType::AES_ECB),
     );
-    let absent = needed.into_iter().filter(|(mechanism, _)| !has.contains(mechanism));
+    let absent = needed.into_iter().filter(|(mechanism, _)| !mechanisms.contains(mechanism));
     let mut missing: Vec<&str> = absent.map(|(_, name)| name).collect();
     if !wraps && !encrypts {
         missing.push("CKM_AES_KEY_WRAP and CKM_AES_ECB");
@@ -350,7 +350,7 @@ fn refused(during: Operation) -> impl FnOnce(TokenError) -> RootError {
     move |source| RootError::Refused { during, source }
 }
 
-fn refused_login(token: &TokenSelector, error: TokenError) -> RootError {
+fn login_error(token: &TokenSelector, error: TokenError) -> RootError {
     let token = token.clone();
     match error {
         TokenError::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _) => {
@@ -368,7 +368,7 @@ fn refused_login(token: &TokenSelector, error: TokenError) -> RootError {
     }
 }
 
-fn wrapped_length(during: Operation, bytes: &[u8]) -> Result<Wrapped, RootError> {
+fn check_wrapped_length(during: Operation, bytes: &[u8]) -> Result<Wrapped, RootError> {
     bytes.try_into().map_err(|_| RootError::AnswerLength {
         during,
         expected: WRAPPED_BYTES,

@@ -14,15 +14,17 @@ use cryptoki::{
 
 use crate::error::RootError;
 
-/// C_Initialize works once per process (PKCS#11 v2.40, 5.4), so loaded modules are kept until the process ends.
+/// The loaded modules, by path. C_Initialize works once per process (PKCS#11 v2.40, 5.4), so they are kept until the
+/// process exits.
 static MODULES: Mutex<BTreeMap<PathBuf, Arc<Module>>> = Mutex::new(BTreeMap::new());
 
-pub(super) struct Module(Mutex<Calls>);
+/// A loaded PKCS#11 module, behind the lock that serialises calls into it.
+pub(super) struct Module(Mutex<ModuleAccess>);
 
 /// Access to the module's functions; the lock grants it to one thread at a time.
-pub(super) struct Calls {
+pub(super) struct ModuleAccess {
     pkcs11: Pkcs11,
-    /// The session of each open token, by slot number: that does not change within one process.
+    /// The session of each open token, by slot number, which does not change within one process.
     sessions: BTreeMap<u64, Session>,
 }
 
@@ -43,7 +45,7 @@ impl Module {
         pkcs11
             .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
             .map_err(failed)?;
-        let module = Arc::new(Self(Mutex::new(Calls {
+        let module = Arc::new(Self(Mutex::new(ModuleAccess {
             pkcs11,
             sessions: BTreeMap::new(),
         })));
@@ -52,12 +54,12 @@ impl Module {
     }
 
     /// Waits for exclusive access. A poisoned lock is usable: a panic cannot leave this module's own data half changed.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Calls> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ModuleAccess> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Calls {
+impl ModuleAccess {
     pub(super) fn pkcs11(&self) -> &Pkcs11 {
         &self.pkcs11
     }
@@ -66,7 +68,7 @@ impl Calls {
         self.sessions.get(&slot.id())
     }
 
-    pub(super) fn keep(&mut self, slot: Slot, session: Session) {
+    pub(super) fn store_session(&mut self, slot: Slot, session: Session) {
         self.sessions.insert(slot.id(), session);
     }
 

@@ -27,9 +27,9 @@ use crate::{
 pub fn init_token(path: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<RootInfo, RootError> {
     check_label(label)?;
     let module = Module::load(path)?;
-    let calls = module.lock();
-    let pkcs11 = calls.pkcs11();
-    let failed = |error| refused_init(label, error);
+    let access = module.lock();
+    let pkcs11 = access.pkcs11();
+    let failed = |error| init_error(label, error);
     let slot = free_slot(pkcs11, label)?;
     pkcs11.init_token(slot, so_pin.as_auth(), label).map_err(failed)?;
     let session = pkcs11.open_rw_session(slot).map_err(failed)?;
@@ -39,8 +39,8 @@ pub fn init_token(path: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<R
     describe(pkcs11, slot).map_err(failed)
 }
 
-/// PKCS#11 pads labels with spaces and leaves their encoding to the token, so only labels that neither changes are
-/// accepted.
+/// Checks a token label. PKCS#11 pads labels with spaces and leaves their encoding to the token, so only labels that
+/// neither changes are accepted.
 fn check_label(label: &str) -> Result<(), RootError> {
     let printable = label.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
     let fits = !label.is_empty() && label.len() <= TOKEN_LABEL_BYTES_MAX && label.trim() == label;
@@ -71,7 +71,7 @@ fn free_slot(pkcs11: &Pkcs11, label: &str) -> Result<Slot, RootError> {
     free.ok_or(RootError::NoFreeSlot)
 }
 
-fn refused_init(label: &str, error: TokenError) -> RootError {
+fn init_error(label: &str, error: TokenError) -> RootError {
     let token = || TokenSelector::Label(label.to_owned());
     match error {
         TokenError::Pkcs11(RvError::PinLenRange | RvError::PinInvalid | RvError::PinTooWeak, _) => {

@@ -11,7 +11,7 @@ use cryptoki::{
 use symbolon_crypto::secret::Secret;
 use zeroize::{Zeroize, Zeroizing};
 
-use super::{CallError, block_wrapping, keys::temporary_template, wrapped_length};
+use super::{CallError, block_wrapping, keys::temporary_template, check_wrapped_length};
 use crate::{
     attributes::{Flag, Purpose},
     error::{Operation, RootError},
@@ -23,35 +23,35 @@ use crate::{
 /// Wraps `secret` under a key: through a session object that exists for one call, or block by block.
 pub(super) fn wrap(
     session: &Session,
-    (key, by): (ObjectHandle, Purpose),
+    (key, purpose): (ObjectHandle, Purpose),
     secret: &Secret<SECRET_BYTES>,
 ) -> Result<Wrapped, CallError> {
-    if by == Purpose::BlockWrapping {
+    if purpose == Purpose::BlockWrapping {
         return block_wrapping::wrap(secret, |plain| {
-            let sealed = session.encrypt(&Mechanism::AesEcb, key, &bytes(plain)[..])?;
-            halves(Operation::Wrap, sealed)
+            let sealed = session.encrypt(&Mechanism::AesEcb, key, &encode_block(plain)[..])?;
+            decode_block(Operation::Wrap, sealed)
         });
     }
     let template = SecretTemplate::new(temporary_template(KeyType::GENERIC_SECRET, true, &[]), secret);
     let wrapped = with_temporary(session, session.create_object(&template.0)?, |object| {
         session.wrap_key(&Mechanism::AesKeyWrap, key, object)
     })?;
-    Ok(wrapped_length(Operation::Wrap, &wrapped)?)
+    Ok(check_wrapped_length(Operation::Wrap, &wrapped)?)
 }
 
 /// Unwraps a secret under a key: into a session object, which is then exported under a transport key for this one call,
 /// or block by block.
 pub(super) fn unwrap(
     session: &Session,
-    (key, by): (ObjectHandle, Purpose),
+    (key, purpose): (ObjectHandle, Purpose),
     label: &KeyLabel,
     wrapped: &Wrapped,
 ) -> Result<Secret<SECRET_BYTES>, CallError> {
     let refused = || CallError::Root(RootError::WrappedRefused { label: label.clone() });
-    if by == Purpose::BlockWrapping {
+    if purpose == Purpose::BlockWrapping {
         let opened = block_wrapping::unwrap(wrapped, |sealed| {
-            let plain = session.decrypt(&Mechanism::AesEcb, key, &bytes(sealed)[..])?;
-            halves(Operation::Unwrap, plain)
+            let plain = session.decrypt(&Mechanism::AesEcb, key, &encode_block(sealed)[..])?;
+            decode_block(Operation::Unwrap, plain)
         })?;
         return opened.ok_or_else(refused);
     }
@@ -65,20 +65,20 @@ pub(super) fn unwrap(
         }
         unwrapped => unwrapped,
     };
-    let object = object.map_err(|error| match says_not_wrapped(&error) {
+    let object = object.map_err(|error| match is_invalid_wrapping(&error) {
         true => refused(),
         false => CallError::Token(error),
     })?;
-    with_temporary(session, object, |object| fetch(session, object, label))
+    with_temporary(session, object, |object| export_secret(session, object, label))
 }
 
 /// Converts a block to the token's input format.
-fn bytes((first, second): (u64, u64)) -> Zeroizing<[u8; 16]> {
+fn encode_block((first, second): (u64, u64)) -> Zeroizing<[u8; 16]> {
     Zeroizing::new((u128::from(first) << 64 | u128::from(second)).to_be_bytes())
 }
 
 /// Converts a block from the token's output format.
-fn halves(during: Operation, block: Vec<u8>) -> Result<(u64, u64), CallError> {
+fn decode_block(during: Operation, block: Vec<u8>) -> Result<(u64, u64), CallError> {
     let block = Zeroizing::new(block);
     let Ok(bytes) = <[u8; 16]>::try_from(block.as_slice()) else {
         return Err(CallError::Root(RootError::AnswerLength {
@@ -91,24 +91,24 @@ fn halves(during: Operation, block: Vec<u8>) -> Result<(u64, u64), CallError> {
     Ok(((whole >> 64) as u64, whole as u64))
 }
 
-fn fetch(session: &Session, object: ObjectHandle, label: &KeyLabel) -> Result<Secret<SECRET_BYTES>, CallError> {
+fn export_secret(session: &Session, object: ObjectHandle, label: &KeyLabel) -> Result<Secret<SECRET_BYTES>, CallError> {
     let transport = Secret::<SECRET_BYTES>::try_fill(|bytes| getrandom::fill(bytes)).map_err(RootError::from)?;
     let template = SecretTemplate::new(temporary_template(KeyType::AES, false, &[Flag::Wrap]), &transport);
-    let carried = with_temporary(session, session.create_object(&template.0)?, |carrier| {
-        session.wrap_key(&Mechanism::AesKeyWrap, carrier, object)
+    let exported = with_temporary(session, session.create_object(&template.0)?, |transport_key| {
+        session.wrap_key(&Mechanism::AesKeyWrap, transport_key, object)
     })?;
-    let carried = wrapped_length(Operation::Unwrap, &carried)?;
+    let exported = check_wrapped_length(Operation::Unwrap, &exported)?;
     Secret::try_fill(
-        |bytes| match KwAes256::new(transport.expose().into()).unwrap_key(&carried, bytes) {
+        |bytes| match KwAes256::new(transport.expose().into()).unwrap_key(&exported, bytes) {
             Ok(_) => Ok(()),
             Err(_) => Err(RootError::WrappedRefused { label: label.clone() }.into()),
         },
     )
 }
 
-/// Whether the error code means that the bytes were not wrapped under this key. The standard code is
+/// Returns whether the error code means that the bytes were not wrapped under this key. The standard code is
 /// CKR_WRAPPED_KEY_INVALID (PKCS#11 v2.40, 5.14.4); SoftHSM 2.6.1 returns CKR_GENERAL_ERROR.
-fn says_not_wrapped(error: &TokenError) -> bool {
+fn is_invalid_wrapping(error: &TokenError) -> bool {
     let TokenError::Pkcs11(code, _) = error else {
         return false;
     };
@@ -122,14 +122,14 @@ fn says_not_wrapped(error: &TokenError) -> bool {
     )
 }
 
-/// Passes a session object to `use_it` and then destroys it, even if `use_it` fails. If both fail, the error of the
+/// Passes a session object to `operation` and then destroys it, even if `operation` fails. If both fail, the error of the
 /// destruction is returned, as it leaves an extractable key behind.
 fn with_temporary<T, E: Into<CallError>>(
     session: &Session,
     object: ObjectHandle,
-    use_it: impl FnOnce(ObjectHandle) -> Result<T, E>,
+    operation: impl FnOnce(ObjectHandle) -> Result<T, E>,
 ) -> Result<T, CallError> {
-    let result = use_it(object);
+    let result = operation(object);
     session.destroy_object(object)?;
     result.map_err(Into::into)
 }

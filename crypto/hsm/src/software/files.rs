@@ -21,15 +21,16 @@ use crate::{
 };
 
 /// The permission bits of group and others.
-const OTHERS: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 const PURPOSES: [Purpose; 2] = [Purpose::Identity, Purpose::Wrapping];
 
-pub(super) struct Files {
+/// The directory of key files of a software root.
+pub(super) struct KeyFiles {
     folder: PathBuf,
 }
 
-impl Files {
+impl KeyFiles {
     pub(super) fn open(folder: &Path) -> Result<Self, RootError> {
         let failed = |source| RootError::KeyFile {
             path: folder.to_owned(),
@@ -51,10 +52,10 @@ impl Files {
         &self.folder
     }
 
-    /// Checks that the folder exists and that only its owner has access.
+    /// Checks that the directory exists and that only its owner has access.
     pub(super) fn check(&self) -> Result<(), RootError> {
         match fs::metadata(&self.folder) {
-            Ok(metadata) => closed_to_others(&self.folder, metadata.mode()),
+            Ok(metadata) => check_owner_only(&self.folder, metadata.mode()),
             Err(error) if error.kind() == ErrorKind::NotFound => Err(RootError::TokenGone {
                 during: Operation::Info,
             }),
@@ -72,7 +73,7 @@ impl Files {
         })
     }
 
-    /// The purpose of the key, according to the name of its file.
+    /// Returns the purpose of the key, according to the name of its file.
     pub(super) fn purpose(&self, label: &KeyLabel) -> Result<Purpose, RootError> {
         self.check()?;
         for purpose in PURPOSES {
@@ -139,8 +140,8 @@ impl Files {
             let file = File::open(&path)?;
             let metadata = file.metadata()?;
             // Reserve enough capacity for the whole file: a growing vector would leave copies of the key in memory.
-            let room = metadata.len().min(KEY_FILE_BYTES_MAX).saturating_add(1);
-            let mut bytes = Vec::with_capacity(usize::try_from(room).unwrap_or_default());
+            let capacity = metadata.len().min(KEY_FILE_BYTES_MAX).saturating_add(1);
+            let mut bytes = Vec::with_capacity(usize::try_from(capacity).unwrap_or_default());
             file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
             Ok((metadata.mode(), bytes))
         };
@@ -149,7 +150,7 @@ impl Files {
             source,
         })?;
         let bytes = SecretBytes::from_vec(bytes);
-        closed_to_others(&path, mode)?;
+        check_owner_only(&path, mode)?;
         Ok((path, bytes))
     }
 
@@ -177,8 +178,8 @@ impl Files {
     }
 }
 
-fn closed_to_others(path: &Path, mode: u32) -> Result<(), RootError> {
-    if mode & OTHERS == 0 {
+fn check_owner_only(path: &Path, mode: u32) -> Result<(), RootError> {
+    if mode & GROUP_AND_OTHER_BITS == 0 {
         return Ok(());
     }
     Err(RootError::KeyFileOpenToOthers {

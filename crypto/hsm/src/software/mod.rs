@@ -1,6 +1,6 @@
 //! The software root: keys in files, for development.
 //!
-//! Anyone who can read its folder has the keys. This root lets users try the project without a token, and gives the
+//! Anyone who can read its directory has the keys. This root lets users try the project without a token, and gives the
 //! conformance suite a second implementation to test. [`DevelopmentOnly`] prevents any other use.
 
 mod files;
@@ -14,7 +14,7 @@ use p256::{
 };
 use symbolon_crypto::secret::Secret;
 
-use self::files::Files;
+use self::files::KeyFiles;
 use crate::{
     attributes::{KeyAttributes, Purpose, WrongAttribute},
     ecdsa,
@@ -54,20 +54,21 @@ impl DevelopmentOnly {
     }
 }
 
-/// A root with its keys in the files of one folder. It caches nothing between calls, so that a missing folder is
+/// A root with its keys in the files of one directory. It caches nothing between calls, so that a missing directory is
 /// noticed in the same way as a missing token.
 pub struct SoftwareRoot {
-    files: Files,
+    files: KeyFiles,
 }
 
 impl SoftwareRoot {
-    /// Opens the folder, and creates it if it is missing. The caller must show [`SOFTWARE_ROOT_WARNING`] to the user.
+    /// Opens the directory, and creates it if it is missing. The caller must show [`SOFTWARE_ROOT_WARNING`] to the
+    /// user.
     ///
     /// # Errors
-    /// [`RootError::KeyFile`]; [`RootError::KeyFileOpenToOthers`] if other users have access to the folder.
+    /// [`RootError::KeyFile`]; [`RootError::KeyFileOpenToOthers`] if other users have access to the directory.
     pub fn open(_acknowledged: DevelopmentOnly, folder: &Path) -> Result<Self, RootError> {
         Ok(Self {
-            files: Files::open(folder)?,
+            files: KeyFiles::open(folder)?,
         })
     }
 
@@ -160,8 +161,8 @@ impl RootOfTrust for SoftwareRoot {
         self.files.destroy(label)
     }
 
-    /// The attributes that this root enforces: no method returns a key, and each key serves only the purpose in its
-    /// file name. [`SOFTWARE_ROOT_WARNING`] states that the files themselves can be read.
+    /// Returns the attributes that this root enforces: no method returns a key, and each key serves only the purpose in
+    /// its file name. [`SOFTWARE_ROOT_WARNING`] states that the files themselves can be read.
     fn attributes(&self, label: &KeyLabel) -> Result<KeyAttributes, RootError> {
         Ok(KeyAttributes::ideal(self.files.purpose(label)?))
     }
