@@ -77,10 +77,10 @@ pub(crate) struct LeaderProgress {
     /// The end of the log after the newest entries, and the vote of the leader that sent them. Entries that follow this
     /// end cannot conflict with existing ones.
     end: Option<(Vote, LogId)>,
-    /// The last of the leader's entries that is known to be on disk here. From the index `leader_term_start` on, all entries are
-    /// of that leader's term. openraft believes any entry that a leader calls committed, and compares terms before
-    /// indices, so an invented entry would make it skip or change entries. Therefore no commit beyond this entry is
-    /// passed to openraft.
+    /// The last of the leader's entries that is known to be on disk here. From the index `leader_term_start` on, all
+    /// entries are of that leader's term. openraft believes any entry that a leader calls committed, and compares terms
+    /// before indices, so an invented entry would make it skip or change entries. Therefore no commit beyond this entry
+    /// is passed to openraft.
     last_durable: Option<LogId>,
     /// The first known index with an entry of the leader's own term, or `u64::MAX`.
     leader_term_start: u64,

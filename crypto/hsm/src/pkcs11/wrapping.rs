@@ -122,8 +122,8 @@ fn is_invalid_wrapping(error: &TokenError) -> bool {
     )
 }
 
-/// Passes a session object to `operation` and then destroys it, even if `operation` fails. If both fail, the error of the
-/// destruction is returned, as it leaves an extractable key behind.
+/// Passes a session object to `operation` and then destroys it, even if `operation` fails. If both fail, the error of
+/// the destruction is returned, as it leaves an extractable key behind.
 fn with_temporary<T, E: Into<CallError>>(
     session: &Session,
     object: ObjectHandle,
