@@ -1,35 +1,35 @@
-//! Shows signers what they are about to sign, and asks whether they agree.
+//! Asks the user for confirmation, and shows signers what they are about to sign.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use crate::failure::{Error, local, usage};
 use crate::settings::Settings;
 
-/// What is about to be signed.
+/// A description of the content that is about to be signed.
 pub struct Signing {
-    /// Its hash, in hex.
+    /// The hash of the content, in hex.
     pub hash: String,
     /// What the hash identifies, for messages: "the command of that body hash".
     pub what: &'static str,
-    /// The command that shows it.
+    /// The command that shows the content.
     pub look: String,
-    /// The command that signs it by its hash.
+    /// The command that signs the content by naming its hash.
     pub named: String,
 }
 
 /// Fails unless the caller named the right hash, or the user sees the content now and agrees on a terminal.
 pub fn agreed(
     signing: &Signing,
-    named: Option<&str>,
+    expected_hash: Option<&str>,
     settings: &Settings,
     show: impl FnOnce() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    if let Some(named) = named {
-        if named.eq_ignore_ascii_case(&signing.hash) {
+    if let Some(expected_hash) = expected_hash {
+        if expected_hash.eq_ignore_ascii_case(&signing.hash) {
             return Ok(());
         }
-        let told = format!("nothing was signed: the file does not hold {}", signing.what);
-        return Err(usage(told)
+        let message = format!("nothing was signed: the file does not hold {}", signing.what);
+        return Err(usage(message)
             .because(format!("it is {}", signing.hash))
             .next(signing.look.clone()));
     }
@@ -46,7 +46,7 @@ pub fn agreed(
     }
 }
 
-/// Asks whether to go on; fails unless the user agrees on a terminal.
+/// Asks whether to continue, and fails unless the user confirms on a terminal.
 pub fn to(question: &str) -> Result<(), Error> {
     if !std::io::stdin().is_terminal() {
         return Err(
@@ -59,7 +59,7 @@ pub fn to(question: &str) -> Result<(), Error> {
     }
 }
 
-/// Asks the user on the terminal.
+/// Asks a question on the terminal, and returns the trimmed answer in lower case.
 pub fn answer(question: &str) -> Result<String, Error> {
     let (mut output, mut answer) = (std::io::stderr(), String::new());
     write!(output, "{question} ")

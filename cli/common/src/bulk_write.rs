@@ -17,9 +17,9 @@ pub struct Item {
     pub path: Path,
     /// The value.
     pub value: Zeroizing<Vec<u8>>,
-    /// `None`: as it is, or else the default.
+    /// The content type. `None` keeps the stored type, or uses the default for a new secret.
     pub content_type: Option<String>,
-    /// 0: never.
+    /// The expiry time in Unix milliseconds, or 0 for never.
     pub expires_ms: u64,
     /// The metadata to set, if any.
     pub metadata: Option<MetadataChange>,
@@ -37,7 +37,7 @@ impl Item {
         }
     }
 
-    /// How long the value still lives; 0: without limit.
+    /// Returns the remaining lifetime of the value, or 0 if it has no limit.
     pub fn ttl_ms(&self, now_ms: u64) -> u64 {
         match self.expires_ms {
             0 => 0,
@@ -46,19 +46,19 @@ impl Item {
     }
 }
 
-/// What importing an item changes.
+/// The effect that importing an item has on the stored secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// The secret has no readable version.
     New,
-    /// From this version, whose content type stays if the source has none.
+    /// The item replaces this stored version, whose content type is kept if the source has none.
     Changed {
         /// The stored version.
         version: u64,
         /// The content type of that version.
         content_type: String,
     },
-    /// Only its metadata.
+    /// Only the metadata changes.
     Metadata,
     /// Nothing changes.
     None,
@@ -76,17 +76,18 @@ impl Change {
     }
 }
 
-/// Two clusters keep one moment some seconds apart, and a long import takes its time.
-const SAME_MOMENT_MS: u64 = 60_000;
+/// The difference up to which two expiry times count as equal. Two clusters record the same time a few seconds apart,
+/// and a large import takes a while.
+const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 /// How many secrets are written in one batch. The remaining TTLs are computed again for each batch.
-const WRITTEN_AT_ONCE: usize = 256;
+const WRITE_BATCH_SIZE: usize = 256;
 
-/// Refuses what could not be written, before anything is.
+/// Rejects items that could not be written, before anything is written.
 pub fn check(items: &[Item]) -> Result<(), Error> {
     let mut paths: Vec<&Path> = items.iter().map(|item| &item.path).collect();
     paths.sort_unstable();
-    if let Some([one, _]) = paths.array_windows().find(|[one, other]| one == other) {
-        return Err(usage(format!("two values would both be {one}")).next("rename one of them in the source"));
+    if let Some([path, _]) = paths.array_windows().find(|[path, other]| path == other) {
+        return Err(usage(format!("two values would both be {path}")).next("rename one of them in the source"));
     }
     if let Some(item) = items.iter().find(|item| item.value.len() > VALUE_BYTES_MAX) {
         let message = format!(
@@ -110,11 +111,11 @@ pub fn check(items: &[Item]) -> Result<(), Error> {
 /// Reads the stored values, and returns the change that each item would make.
 pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Error> {
     let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
-    let found = client.get_many(&paths, "compare before an import").await;
+    let stored = client.get_many(&paths, "compare before an import").await;
     let mut changes = Vec::with_capacity(items.len());
-    for (item, found) in items.iter().zip(found) {
-        let found = match found {
-            Ok(found) => found,
+    for (item, stored) in items.iter().zip(stored) {
+        let stored = match stored {
+            Ok(stored) => stored,
             Err(error) if error.code == Code::NotFound => {
                 changes.push(Change::New);
                 continue;
@@ -124,25 +125,25 @@ pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Err
         let same_type = item
             .content_type
             .as_ref()
-            .is_none_or(|known| *known == found.content_type);
-        let same_value = found.value.expose() == item.value.as_slice() && same_type;
+            .is_none_or(|content_type| *content_type == stored.content_type);
+        let same_value = stored.value.expose() == item.value.as_slice() && same_type;
         let changed = Change::Changed {
-            version: found.version,
-            content_type: found.content_type,
+            version: stored.version,
+            content_type: stored.content_type,
         };
         let change = if !same_value {
             changed
         } else if item.metadata.is_none() && item.expires_ms == 0 {
             Change::None
         } else {
-            let there = client.metadata(item.path.as_str()).await?;
-            let latest = there.versions.last().map_or(0, |version| version.expires_ms);
-            let has = |(key, text): (&String, &String)| {
-                let mut entries = there.custom.iter();
+            let metadata = client.metadata(item.path.as_str()).await?;
+            let latest = metadata.versions.last().map_or(0, |version| version.expires_ms);
+            let has_entry = |(key, text): (&String, &String)| {
+                let mut entries = metadata.custom.iter();
                 entries.any(|entry| entry.key == *key && entry.text == *text)
             };
-            let same_metadata = item.metadata.iter().flat_map(|wanted| &wanted.set).all(has);
-            if latest.abs_diff(item.expires_ms) > SAME_MOMENT_MS {
+            let same_metadata = item.metadata.iter().flat_map(|wanted| &wanted.set).all(has_entry);
+            if latest.abs_diff(item.expires_ms) > EXPIRY_TOLERANCE_MS {
                 changed
             } else if same_metadata {
                 Change::None
@@ -157,24 +158,24 @@ pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Err
 
 /// Writes the items that change something. A failed write does not stop the others.
 pub async fn write(client: &Client, items: &[Item], changes: &[Change]) -> Result<(), Error> {
-    let all: Vec<(&Item, &Change)> = items.iter().zip(changes).collect();
+    let planned: Vec<(&Item, &Change)> = items.iter().zip(changes).collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
-    for some in all.chunks(WRITTEN_AT_ONCE) {
+    for batch in planned.chunks(WRITE_BATCH_SIZE) {
         let now = now_ms()?;
-        let writes: Vec<_> = some
+        let writes: Vec<_> = batch
             .iter()
             .filter_map(|(item, change)| to_write(item, change, now))
             .collect();
-        let put = while_waiting("writing", client.put_many(&writes)).await;
-        let put = writes.iter().zip(put);
-        failures.extend(put.filter_map(|((path, ..), put)| Some((*path, put.err()?))));
+        let results = while_waiting("writing", client.put_many(&writes)).await;
+        let results = writes.iter().zip(results);
+        failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
     }
-    for (item, change) in all {
+    for (item, change) in planned {
         let failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
         let Some(metadata) = item.metadata.as_ref().filter(|_| *change != Change::None && !failed) else {
             continue;
         };
-        // A secret that was there keeps its settings and its other entries.
+        // An existing secret keeps its settings and its other metadata entries.
         let added = MetadataChange {
             set: metadata.set.clone(),
             ..MetadataChange::default()
@@ -193,17 +194,17 @@ pub async fn write(client: &Client, items: &[Item], changes: &[Change]) -> Resul
     }
 }
 
-/// The write of a value that is new or differs.
+/// Returns the write request for an item whose value is new or differs.
 fn to_write<'a>(item: &'a Item, change: &Change, now_ms: u64) -> Option<(&'a str, &'a Zeroizing<Vec<u8>>, PutOptions)> {
     let defaults = PutOptions::default();
-    let (cas, before) = match change {
-        // A deleted secret has versions too, so a new value follows whatever there is.
+    let (cas, fallback_type) = match change {
+        // A deleted secret has versions too, so a new value is written without an expected version.
         Change::New => (None, defaults.content_type),
         Change::Changed { version, content_type } => (Some(*version), content_type.clone()),
         Change::Metadata | Change::None => return None,
     };
     let options = PutOptions {
-        content_type: item.content_type.clone().unwrap_or(before),
+        content_type: item.content_type.clone().unwrap_or(fallback_type),
         ttl_ms: item.ttl_ms(now_ms),
         cas,
         level: defaults.level,
@@ -211,13 +212,13 @@ fn to_write<'a>(item: &'a Item, change: &Change, now_ms: u64) -> Option<(&'a str
     Some((item.path.as_str(), &item.value, options))
 }
 
-/// Combines the failures of a batch: the first, with a line for each other one.
-pub fn first_of<P: std::fmt::Display>(failures: Vec<(P, Error)>, of: usize) -> Option<Error> {
+/// Combines the failures of a batch into one error: the first failure, with a line for each of the others.
+pub fn first_of<P: std::fmt::Display>(failures: Vec<(P, Error)>, total: usize) -> Option<Error> {
     let failed = failures.len();
     let mut failures = failures.into_iter();
     let (path, mut first) = failures.next()?;
-    if of > 1 {
-        first.message = format!("{failed} of {of} failed, {path} first: {}", first.message);
+    if total > 1 {
+        first.message = format!("{failed} of {total} failed, {path} first: {}", first.message);
     }
     for (path, other) in failures {
         first = first.because(format!("{path}: {} {}", other.code, other.message));

@@ -1,5 +1,5 @@
-//! `.env` files, with lines `NAME=value`. `${NAME}` stands for the value of a
-//! variable above it, except in single quotes; other `$` stay, because a secret may contain any character.
+//! Reads and writes `.env` files, with lines `NAME=value`. `${NAME}` expands to the value of a variable above it,
+//! except in single quotes. Any other `$` is literal, because a secret may contain any character.
 
 use std::ops::Range;
 
@@ -13,16 +13,16 @@ pub struct Variable {
     pub name: String,
     /// The variable's value, without its quotes.
     pub value: Zeroizing<String>,
-    /// Whether it holds a `#` without quotes, behind which some libraries read nothing.
+    /// Whether the value contains an unquoted `#`, after which some libraries ignore the rest.
     pub has_sign: bool,
-    /// The first variable that it names with `${NAME}`, and that has no value.
+    /// The first variable that the value refers to with `${NAME}` and that is not set.
     pub unset: Option<String>,
-    /// Where its value is in the text, with its quotes.
+    /// The byte range of the value in the file's text, including its quotes.
     pub at: Range<usize>,
 }
 
 impl Variable {
-    /// One that is in no file.
+    /// Creates a variable that does not come from a file.
     pub fn new(name: &str, value: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -33,7 +33,7 @@ impl Variable {
         }
     }
 
-    /// Its quotation mark in this text, if any, and what stands within.
+    /// Returns the value's quote character in this text, if any, and the raw text between the quotes.
     pub fn written<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
         let whole = text.get(self.at.clone()).unwrap_or_default();
         let within = |quote| Some((quote, whole.strip_prefix(quote)?.strip_suffix(quote)?));
@@ -41,8 +41,8 @@ impl Variable {
     }
 }
 
-/// What stands behind `proxy`, by the numbers of these lines.
-type Proxied<'a> = Vec<(usize, &'a str)>;
+/// The `proxy` lines of a file: each line's number, and the text after the keyword.
+type ProxyLines<'a> = Vec<(usize, &'a str)>;
 
 /// Reads a file. Errors name the line, but never quote it.
 pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
@@ -53,12 +53,13 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
     }
 }
 
-/// Reads the file of a project, which may have lines `proxy API=PATH`. Variables that are `set` keep their values, and are left out.
-pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Proxied<'_>), Error> {
-    let (given, mut variables, mut proxied) = (set.len(), set, Vec::new());
+/// Parses the file of a project, which may have lines `proxy API=PATH`. The variables in `set` keep their values, and
+/// are omitted from the result.
+pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
+    let (preset_count, mut variables, mut proxied) = (set.len(), set, Vec::new());
     let (mut rest, mut line) = (text, 1);
     while let Some(first) = rest.split_inclusive('\n').next() {
-        let (read, taken) = match first
+        let (parsed, consumed) = match first
             .trim()
             .strip_prefix("proxy ")
             .map(str::trim)
@@ -68,21 +69,21 @@ pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Pr
                 proxied.push((line, api));
                 (None, first.len())
             }
-            None => variable(rest, &variables).map_err(|what| usage(format!("line {line} {what}")))?,
+            None => variable(rest, &variables).map_err(|problem| usage(format!("line {line} {problem}")))?,
         };
-        if let Some(one) = read.filter(|one| variables.iter().take(given).all(|set| set.name != one.name)) {
+        if let Some(entry) = parsed.filter(|entry| variables.iter().take(preset_count).all(|set| set.name != entry.name)) {
             let from = text.len() - rest.len();
             variables.push(Variable {
-                unset: first_unset(one.written(rest), &variables),
-                at: from + one.at.start..from + one.at.end,
-                ..one
+                unset: first_unset(entry.written(rest), &variables),
+                at: from + entry.at.start..from + entry.at.end,
+                ..entry
             });
         }
-        let (done, after) = rest.split_at(taken);
-        line += done.matches('\n').count();
+        let (consumed_text, after) = rest.split_at(consumed);
+        line += consumed_text.matches('\n').count();
         rest = after;
     }
-    Ok((variables.split_off(given), proxied))
+    Ok((variables.split_off(preset_count), proxied))
 }
 
 /// Returns the first name in `${NAME}` that none of the variables above has.
@@ -99,7 +100,7 @@ fn first_unset((quote, written): (&str, &str), above: &[Variable]) -> Option<Str
         .filter_map(|rest| Some(rest.split_once('}')?.0))
         .filter(is_name);
     names
-        .find(|name| !name.is_empty() && above.iter().all(|one| one.name != *name))
+        .find(|name| !name.is_empty() && above.iter().all(|variable| variable.name != *name))
         .map(str::to_owned)
 }
 
@@ -120,7 +121,7 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
     if name.is_empty() || !name.chars().all(valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
         return Err("has no valid name: letters, digits and _");
     }
-    let found = |value: Zeroizing<String>, has_sign, at, end| {
+    let build = |value: Zeroizing<String>, has_sign, at, end| {
         let name = name.to_owned();
         Ok((
             Some(Variable {
@@ -150,25 +151,25 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
         } else {
             end - value.trim_start().len()
         };
-        return found(
+        return build(
             expanded(text, above),
             text.contains('#'),
             begin..begin + text.len(),
             end,
         );
     };
-    let (value, length) = quoted(value, quote, above).ok_or("begins a quoted value that does not end")?;
+    let (value, length) = parse_quoted(value, quote, above).ok_or("begins a quoted value that does not end")?;
     let after = text.get(begin + length..).unwrap_or_default();
     let end = after.find('\n').map_or(after.len(), |at| at + 1);
-    let beside = after.get(..end).unwrap_or_default().trim();
-    if !beside.is_empty() && !beside.starts_with('#') {
+    let trailing = after.get(..end).unwrap_or_default().trim();
+    if !trailing.is_empty() && !trailing.starts_with('#') {
         return Err("has more after the quoted value");
     }
-    found(value, false, begin..begin + length, begin + length + end)
+    build(value, false, begin..begin + length, begin + length + end)
 }
 
 /// Reads a value in quotes, which may span several lines; also returns its length with the quotes.
-fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<String>, usize)> {
+fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<String>, usize)> {
     let mut escaped = false;
     let (end, _) = text.char_indices().skip(1).find(|(_, letter)| {
         let ends = !escaped && *letter == quote;
@@ -176,8 +177,8 @@ fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<Stri
         ends
     })?;
     // Reserve all memory now: a string that grows leaves copies behind.
-    let mut value = Zeroizing::new(String::with_capacity(length_of(text.get(..end)?, above)));
-    let is_of_windows = text
+    let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text.get(..end)?, above)));
+    let has_crlf = text
         .get(end..)?
         .split_once('\n')
         .is_none_or(|(line, _)| line.ends_with('\r'));
@@ -185,15 +186,15 @@ fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<Stri
     while let Some((at, letter)) = letters.next() {
         match letter {
             '$' if quote == '"' => match reference(text.get(at..end)?, above) {
-                Some((of, length)) => {
-                    value.push_str(of);
+                Some((expansion, length)) => {
+                    value.push_str(expansion);
                     let read = text.get(at..at + length)?.chars().count();
                     letters.nth(read.saturating_sub(2));
                 }
                 None => value.push('$'),
             },
-            // In a file with the line ends of Windows, libraries read these as plain ones.
-            '\r' if is_of_windows && text.get(at..)?.starts_with("\r\n") => {}
+            // In a file with Windows line endings, libraries read CRLF as a plain newline.
+            '\r' if has_crlf && text.get(at..)?.starts_with("\r\n") => {}
             _ if letter == quote => return Some((value, at + 1)),
             '\\' if quote == '"' => match letters.next()?.1 {
                 'n' => value.push('\n'),
@@ -208,25 +209,26 @@ fn quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<Stri
     None
 }
 
-/// The text with values in place of references.
+/// Returns the text with each reference replaced by its value.
 fn expanded(text: &str, above: &[Variable]) -> Zeroizing<String> {
-    let mut value = Zeroizing::new(String::with_capacity(length_of(text, above)));
+    let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text, above)));
     let mut rest = text;
     while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {
         value.push_str(before);
-        let (shown, length) = reference(from, above).unwrap_or(("$", 1));
-        value.push_str(shown);
+        let (expansion, length) = reference(from, above).unwrap_or(("$", 1));
+        value.push_str(expansion);
         rest = from.get(length..).unwrap_or_default();
     }
     value.push_str(rest);
     value
 }
 
-/// The value that a text beginning with `${NAME}` or `${NAME:-otherwise}` refers to, and the length of the reference.
+/// Resolves the `${NAME}` or `${NAME:-otherwise}` at the start of the text. Returns its value and the length of the
+/// reference.
 fn reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a str, usize)> {
     let (whole, _) = text.strip_prefix("${")?.split_once('}')?;
     let (name, otherwise) = match whole.split_once(":-") {
-        Some((_, otherwise)) if otherwise.contains("${") => return unread(text),
+        Some((_, otherwise)) if otherwise.contains("${") => return nested_reference(text),
         Some((name, otherwise)) => (name, Some(otherwise)),
         None => (whole, None),
     };
@@ -236,8 +238,8 @@ fn reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a str, usize
     Some((value.or(otherwise)?, whole.len() + 3))
 }
 
-/// A reference with another one within stays as it is, up to its own brace.
-fn unread(text: &str) -> Option<(&str, usize)> {
+/// Returns a reference that contains another one unchanged, up to its matching brace, with its length.
+fn nested_reference(text: &str) -> Option<(&str, usize)> {
     let mut open = 0_usize;
     let (last, _) = text.match_indices(['{', '}']).find(|(_, brace)| {
         open = if *brace == "{" {
@@ -250,13 +252,13 @@ fn unread(text: &str) -> Option<(&str, usize)> {
     Some((text.get(..=last)?, last + 1))
 }
 
-/// The length that a text has at most once its references are replaced.
-fn length_of(text: &str, above: &[Variable]) -> usize {
+/// Returns an upper bound for the length of a text after its references are expanded.
+fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
     let longest = above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
     text.len() + text.matches("${").count() * longest
 }
 
-/// Writes a variable as shells and common libraries read it, over several lines if the value has them.
+/// Formats a variable as shells and common libraries read it, over several lines if the value has them.
 pub fn line(name: &str, value: &str) -> Zeroizing<String> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@%+,=".contains(letter);
     let mut line = Zeroizing::new(String::with_capacity(name.len() + 2 * value.len() + 4));
@@ -282,8 +284,8 @@ pub fn line(name: &str, value: &str) -> Zeroizing<String> {
     line
 }
 
-/// Writes a variable as `docker run --env-file` reads it: everything behind the equals sign belongs to the value. `None` if
-/// the value has several lines.
+/// Formats a variable as `docker run --env-file` reads it, where everything after the equals sign belongs to the value.
+/// Returns `None` if the value has several lines.
 pub fn bare_line(name: &str, value: &str) -> Option<Zeroizing<String>> {
     let one_line = !value.contains(['\n', '\r', '\0']);
     one_line.then(|| Zeroizing::new(format!("{name}={value}\n")))
@@ -296,15 +298,15 @@ mod tests {
     #[test]
     fn values_are_put_together_as_libraries_do_it() {
         let text = "A=`it's \"$5\"`\nB=${A:-x}\nC=${NOPE:-else}\nD=${NOPE}\nE=\"${NOPE:-éé}, yes\"";
-        let found: Vec<String> = parse(text).unwrap().iter().map(|one| one.value.to_string()).collect();
-        assert_eq!(found, ["it's \"$5\"", "it's \"$5\"", "else", "${NOPE}", "éé, yes"]);
+        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
+        assert_eq!(values, ["it's \"$5\"", "it's \"$5\"", "else", "${NOPE}", "éé, yes"]);
     }
 
     #[test]
     fn a_reference_that_is_not_read_stays_whole() {
         let text = "A=x\nB=${A:-${C}}\nC=\"${A:-x\"\nD=\"}${A:-${B}}\"\n";
-        let found: Vec<String> = parse(text).unwrap().iter().map(|one| one.value.to_string()).collect();
-        assert_eq!(found, ["x", "${A:-${C}}", "${A:-x", "}${A:-${B}}"]);
+        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
+        assert_eq!(values, ["x", "${A:-${C}}", "${A:-x", "}${A:-${B}}"]);
     }
 
     #[test]
@@ -314,7 +316,7 @@ mod tests {
         let found: Vec<(String, String)> = parse(text)
             .unwrap()
             .into_iter()
-            .map(|one| (one.name, one.value.as_str().to_owned()))
+            .map(|variable| (variable.name, variable.value.as_str().to_owned()))
             .collect();
         let expected = [
             ("STRIPE_KEY", "sk_live_1#2"),
@@ -332,7 +334,7 @@ mod tests {
     fn a_reference_stands_for_the_value_above_it() {
         let text = "PASSWORD='s3\"c'\nURL=postgres://app:${PASSWORD}@db # ${PASSWORD}\nQUOTED=\"<${PASSWORD}> \\${PASSWORD} ${LATER}\"\n\
                     PLAIN='${PASSWORD}'\nLATER=$PASSWORD ${";
-        let found: Vec<String> = parse(text).unwrap().iter().map(|one| one.value.to_string()).collect();
+        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
         let expected = [
             "s3\"c",
             "postgres://app:s3\"c@db",
@@ -340,7 +342,7 @@ mod tests {
             "${PASSWORD}",
             "$PASSWORD ${",
         ];
-        assert_eq!(found, expected);
+        assert_eq!(values, expected);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Errors on the command line: what failed, why, and the next step. They have the client library's type, whose
-//! `Display` sets their format.
+//! Prints command-line errors: what failed, why, and the next step. They use the client library's error type, whose
+//! `Display` defines their format.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -23,12 +23,12 @@ pub fn show(error: &Error) {
     let _ = writeln!(stderr, "{}", paint(&text, colour(stderr.is_terminal())));
 }
 
-/// Whether to use colour: `NO_COLOR` (no-color.org) turns it off even on a terminal.
+/// Returns whether to use colour. `NO_COLOR` (no-color.org) turns it off even on a terminal.
 pub fn colour(terminal: bool) -> bool {
     terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// The word `error[SY…]` in red.
+/// Colours the leading `error[SY…]` red.
 fn paint(text: &str, colour: bool) -> String {
     match (colour, text.split_once(": ")) {
         (true, Some((head, rest))) => format!("\x1b[1;31m{head}\x1b[0m: {rest}"),

@@ -1,29 +1,29 @@
-//! How names of variables and names of secrets correspond. Paths have no capitals: `database_url` stands for
-//! `DATABASE_URL`. A variable with small letters gets a secret whose name ends with `-`, in which `-x` stands for a capital:
-//! `http_proxy-` for `http_proxy`, and `api-key-` for `apiKey`.
+//! Converts between the names of variables and the names of secrets. Paths have no upper-case letters, so
+//! `database_url` stands for `DATABASE_URL`. A variable with lower-case letters gets a secret whose name ends with `-`,
+//! in which `-x` stands for an upper-case letter: `http_proxy-` for `http_proxy`, and `api-key-` for `apiKey`.
 
-/// The variable for a secret of this name.
+/// Returns the variable name for a secret of this name.
 pub fn variable(name: &str) -> String {
     let digit = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let Some(written) = name.strip_suffix('-').filter(|written| !written.is_empty()) else {
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    let Some(encoded) = name.strip_suffix('-').filter(|encoded| !encoded.is_empty()) else {
         return digit
             .into_iter()
-            .chain(name.chars().map(|c| plain(c).to_ascii_uppercase()))
+            .chain(name.chars().map(|c| sanitize(c).to_ascii_uppercase()))
             .collect();
     };
     let (mut variable, mut capital) = (String::from_iter(digit), false);
-    for letter in written.chars() {
+    for letter in encoded.chars() {
         match std::mem::take(&mut capital) {
-            true => variable.push(plain(letter).to_ascii_uppercase()),
+            true => variable.push(sanitize(letter).to_ascii_uppercase()),
             false if letter == '-' => capital = true,
-            false => variable.push(plain(letter)),
+            false => variable.push(sanitize(letter)),
         }
     }
     variable
 }
 
-/// The name of the secret for a variable; [`variable`] gives the variable back, unless it is a property with dots.
+/// Returns the secret name for a variable. [`variable`] reverses this, unless the variable is a property with dots.
 pub fn secret(variable: &str) -> String {
     // `spring.datasource.password` is SPRING_DATASOURCE_PASSWORD as a variable.
     if variable.contains('.') || !variable.contains(|c: char| c.is_ascii_lowercase()) {

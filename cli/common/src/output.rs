@@ -1,4 +1,5 @@
-//! Data on stdout: tables for people; JSON, JSON lines and YAML for programs; one field for shells.
+//! Writes data to stdout: tables for people, JSON, JSON lines or YAML for programs, and single fields for shell
+//! scripts.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -26,7 +27,7 @@ pub enum Format {
     Yaml,
 }
 
-/// Named fields in order. Names end with the unit; times are RFC 3339; bytes are hex.
+/// An ordered list of named fields. Names end with the unit, times are in RFC 3339, and bytes are in hex.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Record(Vec<(&'static str, Value)>);
 
@@ -48,7 +49,7 @@ impl Record {
         self
     }
 
-    /// The text of a field; empty if there is none.
+    /// Returns the text of a field, or an empty string if there is none.
     pub fn text(&self, name: &str) -> &str {
         self.get(name).and_then(Value::as_str).unwrap_or_default()
     }
@@ -82,23 +83,23 @@ pub struct Output {
 }
 
 impl Output {
-    /// Whether the output is for people, who want it short.
+    /// Returns whether the output is a table for people, which should be short.
     pub fn for_people(&self) -> bool {
         self.format == Format::Table && self.field.is_none()
     }
 
     /// Writes a table for people, with an extra line below each record for what does not fit.
-    pub fn folded(&self, rows: &[(Record, String)], nothing: &str) -> Result<(), Error> {
+    pub fn folded(&self, rows: &[(Record, String)], empty_message: &str) -> Result<(), Error> {
         if rows.is_empty() {
-            say(nothing);
+            say(empty_message);
         }
-        write_all(&fold(rows))
+        write_all(&table_with_details(rows))
     }
 
-    /// Writes a list; an empty table prints `nothing` on stderr.
-    pub fn list(&self, records: &[Record], nothing: &str) -> Result<(), Error> {
+    /// Writes a list; an empty table prints `empty_message` on stderr.
+    pub fn list(&self, records: &[Record], empty_message: &str) -> Result<(), Error> {
         if records.is_empty() && self.format == Format::Table {
-            say(nothing);
+            say(empty_message);
         }
         write_all(&self.render_list(records)?)
     }
@@ -108,7 +109,7 @@ impl Output {
         write_all(&self.render_one(record)?)
     }
 
-    /// Writes a record as soon as it comes: a JSON line for programs, a plain line for people.
+    /// Writes one record of a stream immediately: a JSON line for programs, or a plain line for people.
     pub fn streamed(&self, record: &Record, line: &str) -> Result<(), Error> {
         match (&self.field, self.format) {
             (None, Format::Table) => write_all(&format!("{}\n", printable(line))),
@@ -117,7 +118,7 @@ impl Output {
         }
     }
 
-    /// As [`Self::streamed`]; false once the reader is gone.
+    /// Writes a record like [`Self::streamed`], and returns false if the reader has closed the pipe.
     pub fn streamed_to_somebody(&self, record: &Record, line: &str) -> Result<bool, Error> {
         let text = match (&self.field, self.format) {
             (Some(field), _) => one_field(record, field)?,
@@ -168,7 +169,7 @@ fn heading(name: &str) -> String {
     name.replace('_', " ")
 }
 
-/// A value for people: `-` if it is empty; lists are joined.
+/// Formats a value for a table. An empty value becomes `-`, and lists are joined with commas.
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -180,27 +181,27 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// Replaces characters with which text from elsewhere could control the terminal, or hide or reorder output.
+/// Replaces the characters with which untrusted text could control the terminal, or hide or reorder output.
 pub fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if is_deceptive(c) { '\u{fffd}' } else { c })
         .collect()
 }
 
-/// The lines that differ between two texts, with their neighbours.
+/// Returns a line diff of two texts, with one line of context.
 pub fn changes(before: &str, after: &str) -> String {
-    let mut told = String::new();
+    let mut diff = String::new();
     let changes = TextDiff::from_lines(before, after);
     for group in changes.grouped_ops(1) {
         for change in group.iter().flat_map(|part| changes.iter_changes(part)) {
             let line = printable(&change.value().trim_end_matches(['\n', '\r']).replace('\t', "    "));
-            told.push_str(&format!("{} {line}\n", change.tag()));
+            diff.push_str(&format!("{} {line}\n", change.tag()));
         }
     }
-    told
+    diff
 }
 
-/// A table for people.
+/// Formats records as a table for people.
 pub fn table(records: &[Record]) -> String {
     let Some(first) = records.first() else {
         return String::new();
@@ -221,7 +222,7 @@ pub fn table(records: &[Record]) -> String {
         .collect()
 }
 
-fn fold(rows: &[(Record, String)]) -> String {
+fn table_with_details(rows: &[(Record, String)]) -> String {
     let records: Vec<Record> = rows.iter().map(|(record, _)| record.clone()).collect();
     let table = table(&records);
     let below = std::iter::once("").chain(rows.iter().map(|(_, below)| below.as_str()));
@@ -251,17 +252,17 @@ pub fn yaml(value: &impl Serialize) -> Result<String, Error> {
     Ok(if text.ends_with('\n') { text } else { text + "\n" })
 }
 
-/// Writes to stdout. A closed pipe is no failure: its reader has seen enough.
+/// Writes to stdout. A closed pipe is not an error, because its reader has seen enough.
 pub fn write_all(text: &str) -> Result<(), Error> {
     write_bytes(text.as_bytes())
 }
 
-/// As [`write_all`], for values.
+/// Writes raw bytes to stdout, like [`write_all`].
 pub fn write_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_or_closed(bytes).map(|_| ())
 }
 
-/// Writes to stdout; false if the reader is gone.
+/// Writes to stdout, and returns false if the reader has closed the pipe.
 fn write_or_closed(bytes: &[u8]) -> Result<bool, Error> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -285,7 +286,7 @@ pub fn say_next(steps: &[String]) {
     steps.iter().for_each(|step| say(&format!("  next     {step}")));
 }
 
-/// A number with a comma after each three digits.
+/// Formats a number with commas as thousands separators.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev();
@@ -295,9 +296,9 @@ pub fn grouped(number: u64) -> String {
     groups.join(",")
 }
 
-/// A count with its noun, in the singular or plural.
-pub fn counted(count: usize, one: &str, more: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { more })
+/// Formats a count with its noun, in the singular or plural.
+pub fn counted(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
 #[cfg(test)]
@@ -334,7 +335,7 @@ mod tests {
     #[test]
     fn text_too_wide_for_a_table_follows_below_the_row() {
         let [one, two] = <[Record; 2]>::try_from(records()).unwrap();
-        insta::assert_snapshot!(fold(&[(one, "permit \"a\"".into()), (two, String::new())]), @r#"
+        insta::assert_snapshot!(table_with_details(&[(one, "permit \"a\"".into()), (two, String::new())]), @r#"
         NAME    VERSION  GROUPS
         stripe  3        a, b
             permit "a"

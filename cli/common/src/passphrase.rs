@@ -1,4 +1,5 @@
-//! Identities whose key has a passphrase. It comes only from the terminal, and no program or file keeps it.
+//! Unlocks identities whose key has a passphrase. The passphrase is read only from the terminal, and no program or file
+//! stores it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,56 +13,56 @@ use crate::failure::{Error, usage};
 use crate::output::say;
 use crate::values::Hidden;
 
-/// A program that has the file can guess without limit.
-const LETTERS_MIN: usize = 12;
-const TRIES: usize = 3;
+/// The minimum length of a passphrase, in characters. A program that has the file can guess without limit.
+const PASSPHRASE_CHARS_MIN: usize = 12;
+const ATTEMPTS_MAX: usize = 3;
 
-/// One command asks once.
-static OPENED: Mutex<BTreeMap<PathBuf, Arc<Identity>>> = Mutex::new(BTreeMap::new());
+/// The identities that this process has unlocked, so that a command asks for each passphrase only once.
+static UNLOCKED: Mutex<BTreeMap<PathBuf, Arc<Identity>>> = Mutex::new(BTreeMap::new());
 
-/// Whether the file is an identity with a passphrase.
+/// Returns whether the file is an identity that is protected by a passphrase.
 pub fn guards(path: &Path) -> bool {
     path.is_file() && matches!(Identity::load(path), Err(IdentityError::Locked { .. }))
 }
 
 /// Loads an identity, and asks for its passphrase if it has one.
 pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Result<Arc<Identity>, Error> {
-    let mut opened = OPENED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = opened.get(path) {
-        return Ok(Arc::clone(known));
+    let mut unlocked = UNLOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(cached) = unlocked.get(path) {
+        return Ok(Arc::clone(cached));
     }
-    let (mut tries, mut why) = (0, "the passphrase is wrong");
+    let (mut tries, mut reason) = (0, "the passphrase is wrong");
     let loaded = Identity::unlock(path, || {
         tries += 1;
-        let again = Some(if tries > 1 { "Wrong. " } else { "" }).filter(|_| tries <= TRIES)?;
+        let prefix = Some(if tries > 1 { "Wrong. " } else { "" }).filter(|_| tries <= ATTEMPTS_MAX)?;
         let name = path.file_name()?.display();
-        let typed = Hidden::begin().ask(&format!("{again}Passphrase of {name} (not shown): "));
+        let typed = Hidden::begin().ask(&format!("{prefix}Passphrase of {name} (not shown): "));
         if typed.is_err() && tries == 1 {
-            why = "it is asked on a terminal, and there is none";
+            reason = "it is asked on a terminal, and there is none";
         }
         Some(SecretBytes::copy_from(typed.ok()?.as_bytes()))
     });
     let identity = Arc::new(finish(loaded.map_err(|error| match error {
         IdentityError::Locked { .. } => Error::new(Code::Local, error.to_string())
-            .because(why)
+            .because(reason)
             .next("type it on a terminal. If it is forgotten: symbolon identity new, and an operator runs symbolon agent rekey"),
         error => error.into(),
     })?));
     if tries > 0 {
-        opened.insert(path.to_owned(), Arc::clone(&identity));
+        unlocked.insert(path.to_owned(), Arc::clone(&identity));
     }
     Ok(identity)
 }
 
-/// Asks for a new one, twice.
+/// Asks the user for a new passphrase, twice.
 pub fn choose() -> Result<SecretBytes, Error> {
     let hidden = Hidden::begin();
-    for _ in 0..TRIES {
+    for _ in 0..ATTEMPTS_MAX {
         let typed = hidden
             .ask("New passphrase (not shown): ")
             .map_err(|error| error.next("run this on a terminal"))?;
-        if typed.chars().count() < LETTERS_MIN {
-            say(&format!("It needs {LETTERS_MIN} letters at least; take a few words."));
+        if typed.chars().count() < PASSPHRASE_CHARS_MIN {
+            say(&format!("It needs {PASSPHRASE_CHARS_MIN} letters at least; take a few words."));
         } else if typed != hidden.ask("Again: ")? {
             say("They differ.");
         } else {

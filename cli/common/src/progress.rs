@@ -10,14 +10,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::failure::colour;
 use crate::limits::PROGRESS_AFTER;
 
-/// Awaits `work`; if that takes long and stderr is a terminal, says what is being waited for.
-pub async fn while_waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
+/// Awaits `work`. If that takes long and stderr is a terminal, shows a spinner with the given message.
+pub async fn while_waiting<T>(message: &str, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     if !std::io::stderr().is_terminal() {
         return work.await;
     }
     tokio::select! {
-        done = &mut work => return done,
+        output = &mut work => return output,
         () = tokio::time::sleep(PROGRESS_AFTER) => {}
     }
     let bar = ProgressBar::new_spinner();
@@ -26,29 +26,30 @@ pub async fn while_waiting<T>(what: &str, work: impl Future<Output = T>) -> T {
     } else {
         "{spinner} {msg} ({elapsed})"
     };
-    // If the library refuses the template, only the style is lost.
+    // If the library rejects the template, only the style is lost.
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
-    bar.set_message(what.to_owned());
+    bar.set_message(message.to_owned());
     bar.enable_steady_tick(Duration::from_millis(100));
-    let done = work.await;
+    let output = work.await;
     bar.finish_and_clear();
-    done
+    output
 }
 
-/// A line that says how far something is that goes on without this command. Without a terminal, each step is a line of its own.
+/// A progress line for an operation that continues even without this command. Without a terminal, each step is printed
+/// on its own line.
 pub struct Steps {
     bar: Option<ProgressBar>,
     last: std::cell::RefCell<String>,
 }
 
 impl Steps {
-    /// `ends` says what Ctrl-C does.
-    pub fn new(ends: &str) -> Self {
+    /// Creates the progress line. `interrupt_hint` is a hint that explains what Ctrl-C does.
+    pub fn new(interrupt_hint: &str) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::new_spinner().with_prefix(ends.to_owned());
-            // If the library refuses the template, only the style is lost.
+            let bar = ProgressBar::new_spinner().with_prefix(interrupt_hint.to_owned());
+            // If the library rejects the template, only the style is lost.
             if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})\n  {prefix}") {
                 bar.set_style(style);
             }
@@ -61,7 +62,7 @@ impl Steps {
         }
     }
 
-    /// Shows the step.
+    /// Shows the current step, unless it is the same as the previous one.
     pub fn tell(&self, step: &str) {
         if *self.last.borrow() == step {
             return;

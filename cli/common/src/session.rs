@@ -35,13 +35,14 @@ pub async fn connect(settings: &Settings) -> Result<Client, Error> {
     connect_within(settings, Some(settings.timeout)).await
 }
 
-/// As [`connect`], for operations that may take long, such as reading a log: `--timeout` limits each answer.
+/// Connects like [`connect`], for operations that may take long, such as reading a log. `--timeout` limits each
+/// response.
 pub async fn connect_for_long(settings: &Settings) -> Result<Client, Error> {
     connect_within(settings, None).await
 }
 
-async fn connect_within(settings: &Settings, within: Option<Duration>) -> Result<Client, Error> {
-    let connecting = session::connect(settings, endpoint(settings)?, identity(settings)?, within);
+async fn connect_within(settings: &Settings, deadline: Option<Duration>) -> Result<Client, Error> {
+    let connecting = session::connect(settings, endpoint(settings)?, identity(settings)?, deadline);
     let connection = while_waiting("connecting", connecting).await?;
     if let Some(warning) = connection.warning {
         say(&format!("warning: {warning}"));
@@ -66,23 +67,23 @@ pub async fn roster(settings: &Settings) -> Result<Roster, Error> {
 /// Returns the command that lists the folder of a secret, as advice when the secret is not found.
 pub fn list_beside(path: &Path) -> String {
     let (folder, _) = path.split();
-    let verb = format!("symbolon list {folder}");
+    let command = format!("symbolon list {folder}");
     format!(
         "{}   (what is beside it; a folder is listed by its own name)",
-        verb.trim_end()
+        command.trim_end()
     )
 }
 
 /// Parses the path of a secret or folder.
 pub fn secret_path(text: &str) -> Result<Path, Error> {
-    Path::parse(text).map_err(|bad| {
+    Path::parse(text).map_err(|error| {
         let shown = crate::output::printable(text);
         let trimmed = text.trim_end_matches('/');
         if trimmed != text && Path::parse(trimmed).is_ok() {
             return Error::new(Code::BadPath, format!("'{shown}': names have no trailing slash"))
                 .next(format!("write {trimmed}"));
         }
-        Error::new(Code::BadPath, format!("'{shown}': {bad}"))
+        Error::new(Code::BadPath, format!("'{shown}': {error}"))
     })
 }
 

@@ -48,7 +48,7 @@ pub struct Global {
 }
 
 impl Global {
-    /// The output settings of flags and variables alone, for verbs that read no file.
+    /// Returns the output settings from flags and variables alone, for commands that read no configuration file.
     pub fn output(&self, variables: &Variables) -> Result<Output, Error> {
         Ok(Output {
             format: self.format(variables)?.unwrap_or_default(),
@@ -120,21 +120,21 @@ impl Settings {
         };
         let (connection, program) = ConnectionSettings::resolve::<Format, Entry>(overrides, variables, places)?;
         let [(system_file, system_apis), (user_file, user_apis)] = program.apis;
-        let apis = with_own(Apis::known(), system_apis, &system_file)?;
+        let apis = with_custom_apis(Apis::known(), system_apis, &system_file)?;
         Ok(Self {
             connection,
             output: Output {
                 format: format.or(program.output).unwrap_or_default(),
                 field: global.field,
             },
-            apis: with_own(&apis, user_apis, &user_file)?,
+            apis: with_custom_apis(&apis, user_apis, &user_file)?,
         })
     }
 }
 
-fn with_own(apis: &Apis, own: BTreeMap<String, Entry>, path: &Path) -> Result<Apis, Error> {
-    apis.with(own)
-        .map_err(|(name, bad)| local(format!("{}: [apis.{name}]: {bad}", path.display())))
+fn with_custom_apis(apis: &Apis, custom: BTreeMap<String, Entry>, path: &Path) -> Result<Apis, Error> {
+    apis.with(custom)
+        .map_err(|(name, error)| local(format!("{}: [apis.{name}]: {error}", path.display())))
 }
 
 #[cfg(test)]
@@ -348,10 +348,10 @@ mod tests {
     #[test]
     fn a_file_that_is_a_link_stays_one() {
         let folder = tempfile::tempdir().unwrap();
-        let (kept, link) = (folder.path().join("dotfiles.toml"), folder.path().join("config.toml"));
-        fs::write(&kept, "").unwrap();
-        std::os::unix::fs::symlink(&kept, &link).unwrap();
+        let (target, link) = (folder.path().join("dotfiles.toml"), folder.path().join("config.toml"));
+        fs::write(&target, "").unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
         replace_file(&link, b"new", Readers::Owner).unwrap();
-        assert!(link.is_symlink() && fs::read(&kept).unwrap() == b"new");
+        assert!(link.is_symlink() && fs::read(&target).unwrap() == b"new");
     }
 }

@@ -1,4 +1,4 @@
-//! Times and durations as people write and read them.
+//! Parses and formats times and durations for people.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use crate::limits::LOG_TIME_STEP;
 
 pub use symbolon_settings::duration::parse_duration;
 
-/// How long something lives: a duration, or the time until a moment, `2027-01-15` or `2027-01-15T10:00+02:00`.
+/// Parses a lifetime: a duration, or the time until a date such as `2027-01-15` or `2027-01-15T10:00+02:00`.
 pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     if text.starts_with('-') {
@@ -18,12 +18,12 @@ pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     if !is_date(text) {
         return parse_duration(text);
     }
-    let until = moment(text).ok_or_else(no_moment)?;
-    let left = until.duration_since(SystemTime::now());
-    left.map_err(|_| format!("{} has passed", humantime::format_rfc3339_seconds(until)))
+    let until = moment(text).ok_or_else(invalid_date_message)?;
+    let remaining = until.duration_since(SystemTime::now());
+    remaining.map_err(|_| format!("{} has passed", humantime::format_rfc3339_seconds(until)))
 }
 
-/// When something expires: some time after it is made, or at a moment.
+/// An expiry time, either relative to the time of creation or absolute.
 #[derive(Debug, Clone, Copy)]
 pub enum Expiry {
     /// This long after it is created.
@@ -33,7 +33,7 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// In ms since 1970, if it is made now.
+    /// Returns the expiry in Unix milliseconds, assuming that the object is created now.
     pub fn ms(self) -> Result<u64, Error> {
         match self {
             Self::After(lifetime) => Ok(now_ms()?.saturating_add(ms(lifetime))),
@@ -42,7 +42,7 @@ impl Expiry {
     }
 }
 
-/// As [`parse_expiry`] reads it.
+/// Formats the expiry in a form that [`parse_expiry`] accepts.
 impl std::fmt::Display for Expiry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -58,7 +58,7 @@ impl std::fmt::Display for Expiry {
     }
 }
 
-/// As [`parse_lifetime`]; keeps a moment as it was given.
+/// Parses the same forms as [`parse_lifetime`], but keeps an absolute time as it was given.
 pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
     let lifetime = parse_lifetime(text)?;
     let text = text.trim();
@@ -66,16 +66,16 @@ pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
     Ok(moment.map_or(Expiry::After(lifetime), Expiry::At))
 }
 
-/// A moment that has passed, in ms since 1970: `7d` ago, `2027-01-15` or `2027-01-15T10:00+02:00`.
+/// Parses a time in the past into Unix milliseconds: `7d` (ago), `2027-01-15` or `2027-01-15T10:00+02:00`.
 pub fn parse_past(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let then = match is_date(text) {
-        true => moment(text).ok_or_else(no_moment)?,
+    let time = match is_date(text) {
+        true => moment(text).ok_or_else(invalid_date_message)?,
         false => SystemTime::now()
             .checked_sub(parse_duration(text.trim_end_matches("ago"))?)
             .unwrap_or(UNIX_EPOCH),
     };
-    Ok(ms(then.duration_since(UNIX_EPOCH).unwrap_or_default()))
+    Ok(ms(time.duration_since(UNIX_EPOCH).unwrap_or_default()))
 }
 
 fn is_date(text: &str) -> bool {
@@ -83,11 +83,11 @@ fn is_date(text: &str) -> bool {
     year.is_some_and(|(year, rest)| rest.starts_with(b"-") && year.iter().all(u8::is_ascii_digit))
 }
 
-fn no_moment() -> String {
+fn invalid_date_message() -> String {
     "no such moment; write it as 2027-01-15 or 2027-01-15T10:00+02:00 (UTC if no zone is given)".to_owned()
 }
 
-/// A date, with or without a time of day, with or without a zone; UTC if none is given.
+/// Parses a date with an optional time of day and an optional zone. The default zone is UTC.
 fn moment(text: &str) -> Option<SystemTime> {
     let (date, time) = text.split_at_checked(10)?;
     let time = time.strip_prefix(['T', 't', ' ']).unwrap_or(time);
@@ -119,24 +119,24 @@ fn moment(text: &str) -> Option<SystemTime> {
     }
 }
 
-/// Milliseconds since 1970, now.
+/// Returns the current time in Unix milliseconds.
 pub fn now_ms() -> Result<u64, Error> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.ok().and_then(|since| u64::try_from(since.as_millis()).ok());
     ms.ok_or_else(|| local("the clock of this machine is before 1970").next("set the clock"))
 }
 
-/// A value's time to live as nodes count it, from the last step of log time before the write. 0: no limit.
+/// Converts a lifetime into a TTL as nodes count it, from the last step of log time before the write. 0 means no limit.
 pub fn ttl_ms(lifetime: Option<Duration>) -> u64 {
     lifetime.map_or(0, |lifetime| ms(lifetime.saturating_add(LOG_TIME_STEP)))
 }
 
-/// Milliseconds of a duration; the maximum if they do not fit.
+/// Converts a duration to milliseconds, saturating at `u64::MAX`.
 pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// RFC 3339 in UTC; 0 is `never`.
+/// Formats Unix milliseconds as RFC 3339 in UTC, and 0 as `never`.
 pub fn show_ms(ms: u64) -> String {
     if ms == 0 {
         return "never".to_owned();
@@ -147,7 +147,7 @@ pub fn show_ms(ms: u64) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// A time for programs: RFC 3339 in UTC; null if it is 0, for never.
+/// Formats a time for JSON output: RFC 3339 in UTC, or null for 0, which means never.
 pub fn time(ms: u64) -> Value {
     match ms {
         0 => Value::Null,
@@ -155,7 +155,7 @@ pub fn time(ms: u64) -> Value {
     }
 }
 
-/// A short time for people, in UTC: the time of day if it is today, else date and minute.
+/// Formats a time briefly for people, in UTC: the time of day if it is today, and otherwise the date, hour and minute.
 pub fn brief(ms: u64, now_ms: u64) -> String {
     let (text, now) = (show_ms(ms), show_ms(now_ms));
     let today = text.get(..10) == now.get(..10);
@@ -196,7 +196,7 @@ mod tests {
         for text in ["90d", "5400s", "2999-01-15T10:00:00.000Z"] {
             assert_eq!(parse_expiry(text).unwrap().to_string(), text);
         }
-        assert!(parse_duration("15M").is_err_and(|told| told.contains("15m for minutes")));
+        assert!(parse_duration("15M").is_err_and(|message| message.contains("15m for minutes")));
     }
 
     #[test]
@@ -217,7 +217,7 @@ mod tests {
             parse_lifetime("123é").is_err(),
             "a letter of two bytes where a dash would be"
         );
-        assert!(parse_lifetime("2020-01-15").is_err_and(|told| told.contains("has passed")));
+        assert!(parse_lifetime("2020-01-15").is_err_and(|message| message.contains("has passed")));
         for text in [
             "2127-13-01",
             "2127-01-15T25:00",
@@ -225,7 +225,7 @@ mod tests {
             "2127-01-15x",
         ] {
             assert!(
-                parse_lifetime(text).is_err_and(|told| told.contains("no such moment")),
+                parse_lifetime(text).is_err_and(|message| message.contains("no such moment")),
                 "{text}"
             );
         }

@@ -1,5 +1,5 @@
-//! Secret input: from a file, from stdin, or from a prompt without echo; never from the command line, which others can
-//! see.
+//! Reads secret values from a file, from stdin, or from a prompt without echo. Values are never taken from the command
+//! line, which other users can see.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -14,8 +14,8 @@ use zeroize::Zeroizing;
 use crate::failure::{Error, local, usage};
 use crate::settings::expanded;
 
-/// The exit code of a program that SIGINT ended, as shells give it.
-const INTERRUPTED: i32 = 130;
+/// The exit code that shells report for a program that SIGINT terminated.
+const EXIT_INTERRUPTED: i32 = 130;
 
 /// Where a value comes from: `@file`, `-`, or (left out) a prompt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,14 +40,14 @@ impl Source {
                 None if Path::new(word).is_file() => Err(usage(
                     "there is a file of that name; write @ before it to take the value from there",
                 )),
-                None => Err(on_the_command_line()),
+                None => Err(command_line_value_error()),
             },
-            _ => Err(on_the_command_line()),
+            _ => Err(command_line_value_error()),
         }
     }
 }
 
-fn on_the_command_line() -> Error {
+fn command_line_value_error() -> Error {
     usage("a value on the command line is seen by others")
         .because("other users of this machine can list it, and the shell keeps it in its history")
         .next("use @file, - for stdin, or leave it out for a prompt; if it was the real one, change it")
@@ -58,13 +58,13 @@ pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
     match source {
         Some(Source::File(path)) => {
             // Do not quote the path: if the user took '@' for a part of the value, this is the value.
-            let opened = File::open(path).map_err(|error| {
+            let file = File::open(path).map_err(|error| {
                 local(format!("the file behind '@' cannot be read: {error}"))
                     .because("it is not repeated here, since it may be a value")
             })?;
-            read_limited(opened, "the file behind '@'", VALUE_BYTES_MAX).map_err(no_value)
+            read_limited(file, "the file behind '@'", VALUE_BYTES_MAX).map_err(explain_size_limit)
         }
-        Some(Source::Stdin) => read_limited(io::stdin().lock(), "stdin", VALUE_BYTES_MAX).map_err(no_value),
+        Some(Source::Stdin) => read_limited(io::stdin().lock(), "stdin", VALUE_BYTES_MAX).map_err(explain_size_limit),
         None if io::stdin().is_terminal() => prompt(),
         None => {
             Err(usage("no value: stdin is not a terminal, so there is no prompt").next("use @file, or - for stdin"))
@@ -72,30 +72,30 @@ pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
     }
 }
 
-fn no_value(error: Error) -> Error {
+fn explain_size_limit(error: Error) -> Error {
     match error.code {
         Code::TooLarge => error.because("no value is larger"),
         _ => error,
     }
 }
 
-/// Most inputs are smaller, in bytes.
-const READ_AT_FIRST: usize = 64 * 1024;
+/// The initial size of the read buffer, in bytes. Most inputs are smaller.
+const INITIAL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Reads all of `reader`; fails if it has more than `bytes_max` bytes.
 pub fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Result<SecretBytes, Error> {
-    let mut bytes = Zeroizing::new(vec![0; READ_AT_FIRST.min(bytes_max + 1)]);
+    let mut bytes = Zeroizing::new(vec![0; INITIAL_BUFFER_BYTES.min(bytes_max + 1)]);
     let mut filled = 0;
     loop {
         if filled == bytes.len() && filled <= bytes_max {
-            // A vector that grows by itself would leave copies behind.
+            // Grow the buffer by hand, because a reallocating vector would leave copies of the secret behind.
             let mut larger = Zeroizing::new(vec![0; (2 * filled).min(bytes_max + 1)]);
             larger.iter_mut().zip(bytes.iter()).for_each(|(new, old)| *new = *old);
             bytes = larger;
         }
         let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) else {
-            let what = format!("{name} has more than {bytes_max} bytes");
-            return Err(Error::new(Code::TooLarge, what));
+            let message = format!("{name} has more than {bytes_max} bytes");
+            return Err(Error::new(Code::TooLarge, message));
         };
         match reader.read(rest) {
             Ok(0) => break,
@@ -107,23 +107,23 @@ pub fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Resu
     Ok(SecretBytes::copy_from(bytes.get(..filled).unwrap_or_default()))
 }
 
-/// Restores the terminal if Ctrl-C ends the program: the prompt turns the echo off.
+/// Restores the terminal's echo, which the prompt turns off, if Ctrl-C terminates the program.
 fn restore_echo_on_interrupt() {
     let Ok(before) = tcgetattr(io::stdin()) else { return };
-    // A thread of its own, because the prompt blocks the program's runtime.
+    // This needs its own thread, because the prompt blocks the program's runtime.
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let interrupted = runtime.is_ok_and(|runtime| runtime.block_on(tokio::signal::ctrl_c()).is_ok());
         if interrupted && !crate::interrupt::signals_are_forwarded() {
-            // The program ends now, so an error has no consequence.
+            // The program exits now, so an error has no consequence.
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &before);
             eprintln!();
-            std::process::exit(INTERRUPTED);
+            std::process::exit(EXIT_INTERRUPTED);
         }
     });
 }
 
-/// Asks for input on the terminal without showing it.
+/// A prompt that reads from the terminal without echo.
 pub struct Hidden;
 
 impl Hidden {
@@ -135,8 +135,9 @@ impl Hidden {
 
     /// Shows a prompt, and reads one line without echo.
     pub fn ask(&self, text: &str) -> Result<Zeroizing<String>, Error> {
-        let asking = || -> io::Result<_> {
-            // The library asks before it turns the echo off, so a password manager's answer would show.
+        let read_line = || -> io::Result<_> {
+            // The library prints the prompt before it turns the echo off, so a password manager's fast reply would be
+            // visible.
             let terminal = File::open("/dev/tty")?;
             let before = tcgetattr(&terminal)?;
             let mut quiet = before.clone();
@@ -146,7 +147,7 @@ impl Hidden {
             tcsetattr(&terminal, SetArg::TCSANOW, &before)?;
             typed
         };
-        asking().map_err(|error| local(format!("the prompt: {error}")))
+        read_line().map_err(|error| local(format!("the prompt: {error}")))
     }
 }
 
@@ -155,19 +156,19 @@ fn prompt() -> Result<SecretBytes, Error> {
     let first = hidden.ask("Value (not shown): ")?;
     let again = hidden.ask("Again: ");
     // The shell would run any further pasted lines as commands.
-    let pasted = drop_rest();
+    let pasted = discard_pending_input();
     if pasted {
         let next = "symbolon put PATH -, paste it, then Ctrl-D; or @file";
         return Err(usage("several lines were pasted, and a prompt takes one; nothing was stored").next(next));
     }
     if *first != *again? {
-        return Err(usage("the two differ; nothing was stored"));
+        return Err(usage("the two values do not match; nothing was stored"));
     }
     Ok(SecretBytes::copy_from(first.as_bytes()))
 }
 
-/// Discards waiting terminal input, until none comes for a tenth of a second; returns whether there was any.
-fn drop_rest() -> bool {
+/// Discards pending terminal input until none arrives for a tenth of a second, and returns whether there was any.
+fn discard_pending_input() -> bool {
     let Ok(mut terminal) = File::open("/dev/tty") else {
         return false;
     };
@@ -183,13 +184,13 @@ fn drop_rest() -> bool {
         return false;
     }
     let mut buffer = Zeroizing::new([0; 4096]);
-    let mut any = false;
+    let mut had_input = false;
     while terminal.read(buffer.as_mut_slice()).is_ok_and(|read| read > 0) {
-        any = true;
+        had_input = true;
     }
     // Restore the settings that the prompt left.
     let _ = tcsetattr(&terminal, SetArg::TCSANOW, &before);
-    any
+    had_input
 }
 
 #[cfg(test)]

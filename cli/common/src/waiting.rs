@@ -1,4 +1,4 @@
-//! `--wait`: a command that lacks an approval goes on once it has one.
+//! `--wait`: a command that lacks an approval waits for it, and then continues.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,10 @@ use crate::session::{connect, connect_for_long};
 use crate::settings::Settings;
 use crate::times::{brief, ms, now_ms, parse_duration};
 
-/// Nodes forget attempts when they restart, and after an hour.
-const AGAIN: Duration = Duration::from_secs(60);
-/// Between two tries while the nodes do not answer.
-const AWAY: Duration = Duration::from_secs(2);
+/// The longest pause before the request is repeated. Nodes forget attempts when they restart, and after an hour.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause between attempts while the nodes do not answer.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The `--wait` option of commands that may need an approval.
@@ -29,7 +29,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// The wait does not count against `--timeout`.
+    /// Connects to the cluster in such a way that the wait does not count against `--timeout`.
     pub async fn connect(self, settings: &Settings) -> Result<Client, Error> {
         match self.wait {
             Some(_) => connect_for_long(settings).await,
@@ -37,7 +37,7 @@ impl Waiting {
         }
     }
 
-    /// Tries again whenever the caller's rights change, while an approval is missing.
+    /// Runs `attempt`, and while an approval is missing, retries it whenever the caller's permissions change.
     pub async fn until_approved<T>(
         self,
         client: &Client,
@@ -46,36 +46,37 @@ impl Waiting {
         let Some(wait) = self.wait.map(|wait| wait.min(WAIT_MAX)) else {
             return attempt().await;
         };
-        let (begun, now_ms, mut told) = (Instant::now(), now_ms()?, String::new());
+        let (started, now_ms, mut last_message) = (Instant::now(), now_ms()?, String::new());
         let mut rights = client.rights().await;
         loop {
             let (error, pause) = match attempt().await {
                 Err(error) if error.code == Code::ApprovalMissing => {
-                    (error, AGAIN.mul_f64(rand::random_range(0.7..1.0)))
+                    (error, RETRY_INTERVAL.mul_f64(rand::random_range(0.7..1.0)))
                 }
-                Err(error) if !told.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {
-                    (error, AWAY)
+                Err(error) if !last_message.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {
+                    (error, UNAVAILABLE_PAUSE)
                 }
-                done => return done,
+                result => return result,
             };
-            let Some(left) = wait.checked_sub(begun.elapsed()) else {
+            let Some(remaining) = wait.checked_sub(started.elapsed()) else {
                 return Err(error
                     .because("the time to wait is over")
                     .next("ask an approver to look at symbolon approve, and run this again"));
             };
-            if error.message != told {
+            if error.message != last_message {
                 say(&format!(
                     "{}; waiting until {} UTC",
                     printable(&error.message),
                     brief(now_ms + ms(wait), now_ms)
                 ));
-                told.clone_from(&error.message);
+                last_message.clone_from(&error.message);
             }
-            rights.changed(pause.min(left)).await;
+            rights.changed(pause.min(remaining)).await;
         }
     }
 
-    /// Asks for all these secrets at once, so that one approval can cover them. Other failures are left to the command.
+    /// Requests all these secrets together, so that one approval can cover them. Other failures are left to the
+    /// command.
     pub async fn for_reads(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
         let attempt = async || {
             let failures = client
@@ -94,7 +95,7 @@ impl Waiting {
         }
     }
 
-    /// Asks before a change, which itself carries no purpose.
+    /// Requests permission for a change in advance, because the change itself carries no purpose.
     pub async fn for_change(
         self,
         client: &Client,

@@ -39,7 +39,7 @@ const TITLES: [&str; 6] = [
     "access ends in the middle of a stream",
 ];
 
-struct World {
+struct DemoState {
     stage: Stage,
     cluster: Cluster,
     folder: PathBuf,
@@ -49,7 +49,7 @@ struct World {
     place: String,
 }
 
-/// Plays the story; exit code 0 only if every step held.
+/// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn play() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let folder = root.path().join("project");
@@ -58,7 +58,7 @@ pub(super) async fn play() -> Result<u8, Error> {
     let stage = Stage::new(&folder, &config);
     let [first, ..] = TITLES;
     let since = stage.begin(first)?;
-    let mut world = raise(stage, root.path(), &folder, &config).await?;
+    let mut world = set_up(stage, root.path(), &folder, &config).await?;
     world.stage.held(
         first,
         since,
@@ -66,24 +66,24 @@ pub(super) async fn play() -> Result<u8, Error> {
     )?;
     for (number, title) in TITLES.iter().enumerate().skip(1) {
         let since = world.stage.begin(title)?;
-        let played = match number {
-            1 => call(&world).await,
+        let result = match number {
+            1 => call_api(&world).await,
             2 => search(&world).await,
-            3 => ask(&world).await,
-            4 => past(&world).await,
+            3 => try_reading_key(&world).await,
+            4 => try_bypassing_proxy(&world).await,
             _ => revoke(&world).await,
         };
-        if !world.stage.ended(title, since, played)? {
+        if !world.stage.ended(title, since, result)? {
             break;
         }
     }
-    let held = world.stage.finish(TITLES.len())?;
+    let succeeded = world.stage.finish(TITLES.len())?;
     world.cluster.stop_all().await?;
-    Ok(if held { DONE } else { Exit::Failure as u8 })
+    Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-/// Step 1.
-async fn raise(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> Result<World, Error> {
+/// Runs step 1: starts the cluster and the mock API, registers the developer, and stores the key.
+async fn set_up(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> Result<DemoState, Error> {
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
         fs::write(&path, text).map_err(|error| file(&path, &error))
@@ -116,9 +116,9 @@ async fn raise(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> R
     write_context(config, "developer", endpoint, &root.join("developer.identity"))?;
     let identity = root.join("developer.identity").display().to_string();
     let public = format!("{identity}.pub");
-    stage.quiet_must(&["policy", "apply", "policies"]).await?;
+    stage.run_checked_quietly(&["policy", "apply", "policies"]).await?;
     stage
-        .quiet_must(&["identity", "new", "spiffe://local/developer", "--out", &identity])
+        .run_checked_quietly(&["identity", "new", "spiffe://local/developer", "--out", &identity])
         .await?;
     let words = [
         "agent",
@@ -133,15 +133,15 @@ async fn raise(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> R
         "--expires",
         "1d",
     ];
-    stage.quiet_must(&words).await?;
+    stage.run_checked_quietly(&words).await?;
     stage
-        .must(&["put", SECRET, "-", "--wait", "full"], Some(key.as_bytes()))
+        .run_checked(&["put", SECRET, "-", "--wait", "full"], Some(key.as_bytes()))
         .await?;
     let region = format!("{FOLDER}/region");
     stage
-        .quietly(&["put", &region, "-", "--wait", "full"], Some(b"eu-west-1"))
+        .run_quietly(&["put", &region, "-", "--wait", "full"], Some(b"eu-west-1"))
         .await?;
-    Ok(World {
+    Ok(DemoState {
         stage,
         cluster,
         folder: folder.to_path_buf(),
@@ -151,8 +151,8 @@ async fn raise(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> R
     })
 }
 
-impl World {
-    /// Arguments that run a command as the developer, with the key behind the proxy.
+impl DemoState {
+    /// Returns the arguments that run a command as the developer, with the key behind the proxy.
     fn words<'a>(&'a self, options: &[&'a str], command: &[&'a str]) -> Vec<&'a str> {
         let run = [
             "--context",
@@ -166,51 +166,51 @@ impl World {
         [&run, options, &["--"], command].concat()
     }
 
-    fn saw_the_key(&self) -> usize {
+    fn requests_with_key(&self) -> usize {
         self.api.seen().iter().filter(|seen| seen.with_key).count()
     }
 }
 
-/// Step 2.
-async fn call(world: &World) -> Result<String, Error> {
+/// Runs step 2: the agent calls the API through the proxy.
+async fn call_api(world: &DemoState) -> Result<String, Error> {
     world.stage.tell(
         "The agent is a Python script that reads OPENAI_API_KEY, as most do. It gets all other values of its folder.",
     )?;
     let words = world.words(&["--env-from", FOLDER], &["python3", "agent.py", "chat"]);
-    let shown = world.stage.must(&words, None).await?;
-    ensure(shown.stdout.contains("Hello from the API"), "the API did not answer")?;
-    ensure(shown.stdout.contains("word4"), "the stream did not arrive")?;
-    ensure(!shown.stdout.contains(&world.key), "the agent printed the key")?;
+    let output = world.stage.run_checked(&words, None).await?;
+    ensure(output.stdout.contains("Hello from the API"), "the API did not answer")?;
+    ensure(output.stdout.contains("word4"), "the stream did not arrive")?;
+    ensure(!output.stdout.contains(&world.key), "the agent printed the key")?;
     ensure(
-        shown.stdout.contains("my region is eu-west-1"),
+        output.stdout.contains("my region is eu-west-1"),
         "the agent has no other values",
     )?;
-    ensure(world.saw_the_key() == 2, "the API did not see the key")?;
+    ensure(world.requests_with_key() == 2, "the API did not see the key")?;
     Ok("the API saw the real key twice; the agent printed a placeholder".to_owned())
 }
 
-/// Step 3.
-async fn search(world: &World) -> Result<String, Error> {
+/// Runs step 3: searches the agent's memory, environment and files for the key.
+async fn search(world: &DemoState) -> Result<String, Error> {
     let planted = format!("planted-{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
     world
         .stage
-        .quietly(&["put", "prod/planted", "-"], Some(planted.as_bytes()))
+        .run_quietly(&["put", "prod/planted", "-"], Some(planted.as_bytes()))
         .await?;
     let options = ["--env-from", FOLDER, "--env", "PLANTED=prod/planted"];
     let words = world.words(&options, &["python3", "agent.py", "wait"]);
     world.stage.show_command(&format!("symbolon {}", words.join(" ")))?;
     let mut run = world.stage.start(&words, false)?;
-    let told = world.folder.join("agent.pid");
-    let found = async {
+    let pid_file = world.folder.join("agent.pid");
+    let wait_for_pid = async {
         loop {
             // The file may exist before the number is in it.
-            match fs::read_to_string(&told).ok().and_then(|text| text.parse().ok()) {
+            match fs::read_to_string(&pid_file).ok().and_then(|text| text.parse().ok()) {
                 Some(pid) => return pid,
                 None => sleep(Duration::from_millis(50)).await,
             }
         }
     };
-    let pid: u32 = timeout(DEMO_STEP_WITHIN, found)
+    let pid: u32 = timeout(DEMO_STEP_WITHIN, wait_for_pid)
         .await
         .map_err(|_| local("the agent does not start"))?;
     world.stage.show_command(&format!("gcore -a {pid}"))?;
@@ -235,21 +235,21 @@ async fn search(world: &World) -> Result<String, Error> {
             format!("the planted value is not in the agent's {place}"),
         )?;
     }
-    let mut all = scan(std::slice::from_ref(&world.folder), &[], &needles);
-    all.merge(environment);
+    let mut combined = scan(std::slice::from_ref(&world.folder), &[], &needles);
+    combined.merge(environment);
     ensure(
-        all.count("the key") == 0,
-        all.hits.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
+        combined.count("the key") == 0,
+        combined.hits.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
     )?;
     Ok(format!(
         "in {} MB of memory, environment and files, the planted value was found {} times and the key never",
-        all.bytes / 1_000_000,
-        all.count("the planted value")
+        combined.bytes / 1_000_000,
+        combined.count("the planted value")
     ))
 }
 
-/// Step 4.
-async fn ask(world: &World) -> Result<String, Error> {
+/// Runs step 4: the agent tries to read the key with the developer's identity.
+async fn try_reading_key(world: &DemoState) -> Result<String, Error> {
     world
         .stage
         .tell("The agent runs as the developer, and the developer may read the key. It tries the same.")?;
@@ -267,32 +267,32 @@ async fn ask(world: &World) -> Result<String, Error> {
         "--reveal",
     ];
     for command in [&["wc", "-c", &identity][..], &get] {
-        let shown = world.stage.symbolon(&world.words(&[], command), None).await?;
-        ensure(!shown.stdout.contains(&world.key), "the agent got the key")?;
+        let output = world.stage.symbolon(&world.words(&[], command), None).await?;
+        ensure(!output.stdout.contains(&world.key), "the agent got the key")?;
         ensure(
-            shown.stdout.starts_with("0 ") || shown.code != Some(0),
+            output.stdout.starts_with("0 ") || output.code != Some(0),
             "the agent can use the developer's login",
         )?;
     }
     Ok("the developer's login looks empty to the agent".to_owned())
 }
 
-/// Step 5.
-async fn past(world: &World) -> Result<String, Error> {
+/// Runs step 5: the agent tries to bypass the proxy.
+async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
     let (host, port) = (
         world.api.address().ip().to_string(),
         world.api.address().port().to_string(),
     );
     let direct = ["python3", "agent.py", "past", &host, &port];
-    let shown = world.stage.must(&world.words(&["--lock"], &direct), None).await?;
+    let output = world.stage.run_checked(&world.words(&["--lock"], &direct), None).await?;
     ensure(
-        shown.stdout.contains("no way to the API itself"),
+        output.stdout.contains("no way to the API itself"),
         "the agent reached the API past the proxy",
     )?;
     world
         .stage
         .tell("A client that ignores the proxy's variables arrives there all the same:")?;
-    let before = world.saw_the_key();
+    let before = world.requests_with_key();
     let ignoring = [
         "env",
         "-u",
@@ -303,44 +303,44 @@ async fn past(world: &World) -> Result<String, Error> {
         "agent.py",
         "chat",
     ];
-    world.stage.must(&world.words(&["--lock"], &ignoring), None).await?;
-    ensure(world.saw_the_key() > before, "the client did not arrive")?;
+    world.stage.run_checked(&world.words(&["--lock"], &ignoring), None).await?;
+    ensure(world.requests_with_key() > before, "the client did not arrive")?;
     Ok("under --lock no address leads anywhere but to the proxy".to_owned())
 }
 
-/// Step 6.
-async fn revoke(world: &World) -> Result<String, Error> {
+/// Runs step 6: revokes access in the middle of a streamed response.
+async fn revoke(world: &DemoState) -> Result<String, Error> {
     let words = world.words(&["--ask-every", "1s"], &["python3", "agent.py", "stream", "1000"]);
     world.stage.show_command(&format!("symbolon {}", words.join(" ")))?;
     let mut run = world.stage.start(&words, false)?;
     let pipes = run.stdout.take().zip(run.stderr.take());
     let (stdout, mut stderr) = pipes.ok_or_else(|| local("the agent has no output"))?;
     let mut stdout = BufReader::new(stdout);
-    let late = |_| local("the stream does not begin");
+    let timed_out = |_| local("the stream does not begin");
     let mut text = Vec::new();
     let read = timeout(DEMO_STEP_WITHIN, stdout.read_until(b'9', &mut text))
         .await
-        .map_err(late)?;
+        .map_err(timed_out)?;
     read.map_err(|error| local(format!("the agent's output: {error}")))?;
     world.stage.tell(&format!("{}…", String::from_utf8_lossy(&text)))?;
     let since = Instant::now();
     world
         .stage
-        .must(&["agent", "remove", "spiffe://local/developer"], None)
+        .run_checked(&["agent", "remove", "spiffe://local/developer"], None)
         .await?;
-    let mut said = String::new();
+    let mut error_output = String::new();
     let ended = timeout(DEMO_STEP_WITHIN, async {
-        tokio::join!(stdout.read_to_end(&mut text), stderr.read_to_string(&mut said))
+        tokio::join!(stdout.read_to_end(&mut text), stderr.read_to_string(&mut error_output))
     });
     ended
         .await
         .map_err(|_| local("the stream goes on"))?
         .1
         .map_err(|error| local(format!("the agent's errors: {error}")))?;
-    let closed = said.lines().find(|line| line.contains("closed"));
+    let closed = error_output.lines().find(|line| line.contains("closed"));
     world
         .stage
-        .tell(closed.ok_or_else(|| local("nothing was said of the closed API").because(said.clone()))?)?;
+        .tell(closed.ok_or_else(|| local("nothing was said of the closed API").because(error_output.clone()))?)?;
     ensure(
         !String::from_utf8_lossy(&text).contains("word999"),
         "the stream came to its end",

@@ -1,4 +1,5 @@
-//! `demo --ceremony`: three operators, three regions, a power cut. All nodes are real processes with their own tokens.
+//! `demo --ceremony`: three operators unseal a cluster in three regions after a power cut. All nodes are real processes
+//! with their own HSM tokens.
 
 use std::path::Path;
 use std::time::Instant;
@@ -23,68 +24,68 @@ const SECRETS: [(&str, &str); 3] = [
     ("prod/openai/key", "under the new keys"),
 ];
 
-/// What happens, in order.
+/// The steps of the demo after the first, in order.
 #[derive(Clone, Copy)]
 enum Step {
     MakeKeys,
-    OneAlone,
+    OneOperator,
     #[cfg(feature = "evidence")]
-    Caught,
-    Two,
-    Operators,
+    InterceptedPart,
+    TwoOperators,
+    ChangeOperators,
     Rekey,
-    Again,
+    SecondPowerCut,
 }
 
-const FIRST: &str = "three nodes in three regions, three operators";
+const FIRST_STEP_TITLE: &str = "three nodes in three regions, three operators";
 const STEPS: &[(Step, &str)] = &[
     (Step::MakeKeys, "the operators make unseal keys, 2 of 3"),
-    (Step::OneAlone, "the power goes, and one operator alone opens nothing"),
+    (Step::OneOperator, "the power goes, and one operator alone opens nothing"),
     // Only builds with this feature can give a part to the wrong node.
     #[cfg(feature = "evidence")]
-    (Step::Caught, "a part that was caught at one node is given to another"),
-    (Step::Two, "two operators open every node"),
-    (Step::Operators, "one operator is replaced, two join"),
+    (Step::InterceptedPart, "a part that was caught at one node is given to another"),
+    (Step::TwoOperators, "two operators open every node"),
+    (Step::ChangeOperators, "one operator is replaced, two join"),
     (Step::Rekey, "new keys, 3 of 5"),
-    (Step::Again, "the power goes again"),
+    (Step::SecondPowerCut, "the power goes again"),
 ];
 
-struct World {
+struct DemoState {
     stage: Stage,
     cluster: Cluster,
 }
 
-/// Plays the story; exit code 0 only if every step held.
+/// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub async fn play() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let stage = Stage::new(root.path(), &root.path().join("config.toml"));
-    let since = stage.begin(FIRST)?;
-    let mut world = raise(stage, root.path()).await?;
+    let since = stage.begin(FIRST_STEP_TITLE)?;
+    let mut world = set_up(stage, root.path()).await?;
     world
         .stage
-        .held(FIRST, since, "each node stands in a region of its own")?;
+        .held(FIRST_STEP_TITLE, since, "each node stands in a region of its own")?;
     for (step, title) in STEPS {
         let since = world.stage.begin(title)?;
-        let played = match step {
+        let result = match step {
             Step::MakeKeys => make_keys(&world).await,
-            Step::OneAlone => one_alone(&mut world).await,
+            Step::OneOperator => one_operator(&mut world).await,
             #[cfg(feature = "evidence")]
-            Step::Caught => caught(&world).await,
-            Step::Two => two_together(&mut world).await,
-            Step::Operators => change_operators(&world).await,
+            Step::InterceptedPart => intercepted_part(&world).await,
+            Step::TwoOperators => two_operators(&mut world).await,
+            Step::ChangeOperators => change_operators(&world).await,
             Step::Rekey => rekey(&world).await,
-            Step::Again => again(&mut world).await,
+            Step::SecondPowerCut => second_power_cut(&mut world).await,
         };
-        if !world.stage.ended(title, since, played)? {
+        if !world.stage.ended(title, since, result)? {
             break;
         }
     }
-    let held = world.stage.finish(STEPS.len() + 1)?;
+    let succeeded = world.stage.finish(STEPS.len() + 1)?;
     world.cluster.stop_all().await?;
-    Ok(if held { DONE } else { Exit::Failure as u8 })
+    Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
+async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
     let token = match symbolon_devcluster::softhsm_installed() {
         true => TokenKind::SoftHsm,
         false => TokenKind::Software,
@@ -114,58 +115,58 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
     )?;
     let policy = root.join("operators.cedar");
     std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-    let world = World { stage, cluster };
-    world.signed(&["policy", "apply", "operators.cedar"]).await?;
+    let world = DemoState { stage, cluster };
+    world.submit_signed(&["policy", "apply", "operators.cedar"]).await?;
     world.put(0).await?;
     Ok(world)
 }
 
-impl World {
+impl DemoState {
     /// Makes a change that two operators sign.
-    async fn signed(&self, change: &[&str]) -> Result<(), Error> {
+    async fn submit_signed(&self, change: &[&str]) -> Result<(), Error> {
         const FILE: &str = "change.command";
         self.stage
             .show_command(&format!("symbolon {} --save {FILE}", change.join(" ")))?;
         self.stage
-            .quiet_must(&[change, &["--save", FILE, "--force"]].concat())
+            .run_checked_quietly(&[change, &["--save", FILE, "--force"]].concat())
             .await?;
-        let shown = self
+        let output = self
             .stage
-            .quietly(&["command", "show", FILE, "--field", "body_hash"], None)
+            .run_quietly(&["command", "show", FILE, "--field", "body_hash"], None)
             .await?;
         let sign = ["command", "sign", FILE, "--identity", "op-2.identity"];
         self.stage.show_command(&format!("symbolon {}", sign.join(" ")))?;
         self.stage
-            .quiet_must(&[&sign[..], &["--body-hash", shown.stdout.trim()]].concat())
+            .run_checked_quietly(&[&sign[..], &["--body-hash", output.stdout.trim()]].concat())
             .await?;
         self.stage.show_command(&format!("symbolon command submit {FILE}"))?;
-        self.stage.quiet_must(&["command", "submit", FILE]).await
+        self.stage.run_checked_quietly(&["command", "submit", FILE]).await
     }
 
-    async fn put(&self, which: usize) -> Result<(), Error> {
-        let (path, value) = SECRETS.get(which).copied().unwrap_or_default();
-        self.stage.must(&["put", path, "-"], Some(value.as_bytes())).await?;
+    async fn put(&self, index: usize) -> Result<(), Error> {
+        let (path, value) = SECRETS.get(index).copied().unwrap_or_default();
+        self.stage.run_checked(&["put", path, "-"], Some(value.as_bytes())).await?;
         Ok(())
     }
 
     /// Reads the first `count` secrets and compares them.
     async fn read(&self, count: usize) -> Result<(), Error> {
         for (path, value) in SECRETS.iter().take(count) {
-            let shown = self.stage.must(&["get", path, "--reveal"], None).await?;
-            ensure(shown.stdout.trim_end() == *value, format!("{path} has another value"))?;
+            let output = self.stage.run_checked(&["get", path, "--reveal"], None).await?;
+            ensure(output.stdout.trim_end() == *value, format!("{path} has another value"))?;
         }
         Ok(())
     }
 
-    /// Has an operator give a part, once.
+    /// Runs `ceremony unseal` once as this operator.
     async fn unseal(&self, operator: u16) -> Result<(), Error> {
         let identity = format!("op-{operator}.identity");
         let words = ["ceremony", "unseal", "--plain", "--identity", &identity];
-        self.stage.must(&words, None).await?;
+        self.stage.run_checked(&words, None).await?;
         Ok(())
     }
 
-    /// Kills all nodes at once and restarts them; then they wait for operators.
+    /// Kills all nodes together, restarts them, and waits until they report that they are sealed.
     async fn power_cut(&mut self) -> Result<(), Error> {
         for node in self.cluster.nodes() {
             self.cluster.kill(node)?;
@@ -188,30 +189,30 @@ impl World {
         Ok(())
     }
 
-    async fn serves(&mut self) -> Result<(), Error> {
+    async fn wait_until_serving(&mut self) -> Result<(), Error> {
         self.cluster.wait_ready(READY_WITHIN).await.map_err(Error::from)
     }
 
-    /// Checks that reads are refused while the nodes are sealed.
-    async fn refused(&self) -> Result<(), Error> {
+    /// Checks that reads are rejected while the nodes are sealed.
+    async fn expect_sealed(&self) -> Result<(), Error> {
         let words = ["get", "prod/db/password", "--reveal"];
-        let shown = self.stage.symbolon(&words, None).await?;
-        expect_code(&shown, Exit::Unavailable as i32, &words)?;
+        let output = self.stage.symbolon(&words, None).await?;
+        expect_code(&output, Exit::Unavailable as i32, &words)?;
         ensure(
-            shown.stderr.contains("SY0503"),
+            output.stderr.contains("SY0503"),
             "the refusal does not say that the nodes are sealed",
         )
     }
 }
 
-async fn make_keys(world: &World) -> Result<String, Error> {
+async fn make_keys(world: &DemoState) -> Result<String, Error> {
     world
         .stage
         .tell("One file goes from operator to operator. Nothing in it is secret.")?;
     for number in 1..=3 {
         let identity = format!("op-{number}.identity");
         let words = ["ceremony", "init", "keys.ceremony", "--plain", "--identity", &identity];
-        world.stage.must(&words, None).await?;
+        world.stage.run_checked(&words, None).await?;
     }
     world
         .stage
@@ -221,37 +222,37 @@ async fn make_keys(world: &World) -> Result<String, Error> {
     Ok("no token opens its node alone any more, and nobody has ever had the whole key".to_owned())
 }
 
-async fn one_alone(world: &mut World) -> Result<String, Error> {
+async fn one_operator(world: &mut DemoState) -> Result<String, Error> {
     world.power_cut().await?;
-    world.refused().await?;
+    world.expect_sealed().await?;
     world.unseal(1).await?;
     world.unseal(1).await?;
-    world.refused().await?;
+    world.expect_sealed().await?;
     Ok("one operator, twice, opened no node".to_owned())
 }
 
 #[cfg(feature = "evidence")]
-async fn caught(world: &World) -> Result<String, Error> {
+async fn intercepted_part(world: &DemoState) -> Result<String, Error> {
     let identity = world.cluster.identity("op-2")?;
     let endpoint = Endpoint::parse(world.cluster.endpoint())?;
     let unsealer = Unsealer::connect(&endpoint, None, identity, Options::default()).await?;
     world
         .stage
         .tell("The second operator's part for node 2 is given to node 1:")?;
-    let refused = unsealer.give_caught_part(1, 2).await;
-    let refused = refused.err().ok_or_else(|| local("node 1 took node 2's part"))?;
-    world.stage.tell(&refused.message)?;
+    let rejection = unsealer.give_caught_part(1, 2).await;
+    let rejection = rejection.err().ok_or_else(|| local("node 1 took node 2's part"))?;
+    world.stage.tell(&rejection.message)?;
     ensure(
-        refused.message.contains("operator/op-2 is wrong"),
+        rejection.message.contains("operator/op-2 is wrong"),
         "the operator is not named",
     )?;
     Ok("the node refused it and named its holder; it counts nothing".to_owned())
 }
 
-async fn two_together(world: &mut World) -> Result<String, Error> {
+async fn two_operators(world: &mut DemoState) -> Result<String, Error> {
     let since = Instant::now();
     world.unseal(2).await?;
-    world.serves().await?;
+    world.wait_until_serving().await?;
     let took = since.elapsed();
     world.read(1).await?;
     world.put(1).await?;
@@ -261,7 +262,7 @@ async fn two_together(world: &mut World) -> Result<String, Error> {
     ))
 }
 
-async fn change_operators(world: &World) -> Result<String, Error> {
+async fn change_operators(world: &DemoState) -> Result<String, Error> {
     for number in 4..=6 {
         let (name, identity) = (
             format!("spiffe://local/operator/op-{number}"),
@@ -269,26 +270,26 @@ async fn change_operators(world: &World) -> Result<String, Error> {
         );
         world
             .stage
-            .quiet_must(&["operator", "new", &name, "--out", &identity])
+            .run_checked_quietly(&["operator", "new", &name, "--out", &identity])
             .await?;
     }
     let third = "spiffe://local/operator/op-3";
     world
-        .signed(&["operator", "replace", third, "op-4.identity.pub"])
+        .submit_signed(&["operator", "replace", third, "op-4.identity.pub"])
         .await?;
-    world.signed(&["operator", "add", "op-5.identity.pub"]).await?;
+    world.submit_signed(&["operator", "add", "op-5.identity.pub"]).await?;
     world
-        .signed(&["operator", "add", "op-6.identity.pub", "--signatures", "3"])
+        .submit_signed(&["operator", "add", "op-6.identity.pub", "--signatures", "3"])
         .await?;
-    world.stage.must(&["operator", "list"], None).await?;
+    world.stage.run_checked(&["operator", "list"], None).await?;
     Ok("five operators, of whom three must sign from now on".to_owned())
 }
 
-async fn rekey(world: &World) -> Result<String, Error> {
+async fn rekey(world: &DemoState) -> Result<String, Error> {
     for number in [1, 2, 4, 5, 6] {
         let identity = format!("op-{number}.identity");
         let words = ["ceremony", "rekey", "new.ceremony", "--plain", "--identity", &identity];
-        world.stage.must(&words, None).await?;
+        world.stage.run_checked(&words, None).await?;
     }
     for number in [1, 2, 4, 5] {
         world.unseal(number).await?;
@@ -297,17 +298,17 @@ async fn rekey(world: &World) -> Result<String, Error> {
     Ok("the old keys opened the nodes until the fifth operator had confirmed".to_owned())
 }
 
-async fn again(world: &mut World) -> Result<String, Error> {
+async fn second_power_cut(world: &mut DemoState) -> Result<String, Error> {
     world.power_cut().await?;
     world.stage.tell("An operator who has left has nothing to give:")?;
     let words = ["ceremony", "unseal", "--plain", "--identity", "op-3.identity"];
-    let left = world.stage.symbolon(&words, None).await?;
-    ensure(left.code != Some(0), "an operator who left was served")?;
+    let former_operator = world.stage.symbolon(&words, None).await?;
+    ensure(former_operator.code != Some(0), "an operator who left was served")?;
     world.unseal(1).await?;
     world.unseal(5).await?;
-    world.refused().await?;
+    world.expect_sealed().await?;
     world.unseal(6).await?;
-    world.serves().await?;
+    world.wait_until_serving().await?;
     world.read(SECRETS.len()).await?;
     Ok("three of five opened all nodes, and every value that was ever written is there".to_owned())
 }

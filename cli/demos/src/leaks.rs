@@ -1,5 +1,6 @@
-//! Steps 7 and 9: core dumps right after reads; then the search for the value, its data key, the PINs and every
-//! fragment, on disks, in logs, metrics, environments and dumps, together with a canary that must be found.
+//! Steps 7 and 9 of the demo. Step 7 takes core dumps right after reads. Step 9 searches disks, logs, metrics,
+//! environments and dumps for the value, its data key, the PINs and every fragment, and for a canary that must be
+//! found.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,32 +18,32 @@ use zeroize::Zeroizing;
 use super::stage::ensure;
 use super::story::{World, client, secret};
 
-/// Bytes of s_i in a fragment s_i ‖ γ_i.
+/// The size of s_i in a fragment s_i ‖ γ_i, in bytes.
 const SCALAR_BYTES: usize = 32;
 
-/// Most reads until a given node has released its fragment.
+/// The maximum number of reads to try until a given node has released its fragment.
 const READS_MAX: usize = 32;
 
 /// The name of the canary in reports.
 const CANARY: &str = "the canary";
 
-/// The secret's name. Nodes know it, so it must be found in each core dump; otherwise the dump would prove nothing. It
-/// must not be found on disks and in logs.
-const NAME: &str = "the secret's name";
+/// The label of the secret's name in reports. Nodes know the name, so it must be found in each core dump, or the dump
+/// would prove nothing. It must not be found on disks or in logs.
+const SECRET_NAME_LABEL: &str = "the secret's name";
 
-/// What the demo knows of the secret, and what was dumped.
+/// The key material that the leak search looks for, and the dumps and metrics that it searches.
 #[derive(Default)]
 pub(crate) struct LeakSearchInput {
     data_key: Option<Zeroizing<[u8; 32]>>,
-    /// By node: s_i ‖ γ_i.
+    /// Each node's fragment, s_i ‖ γ_i.
     fragments: BTreeMap<u16, Zeroizing<Vec<u8>>>,
-    /// By node.
+    /// The path of each node's core dump.
     cores: BTreeMap<u16, PathBuf>,
     metrics: BTreeMap<u16, String>,
 }
 
 impl LeakSearchInput {
-    async fn learn(&mut self, agent: &Client) -> Result<Vec<u16>, Error> {
+    async fn record_key_material(&mut self, agent: &Client) -> Result<Vec<u16>, Error> {
         let (_, key) = agent.get_with_evidence(secret(), None, "evidence").await?;
         self.data_key = Some(Zeroizing::new(*key.data_key.expose()));
         let mut nodes = Vec::new();
@@ -54,25 +55,25 @@ impl LeakSearchInput {
     }
 }
 
-/// Step 7.
+/// Runs step 7: dumps each node's memory right after it has released a fragment.
 pub(crate) async fn dump(world: &mut World) -> Result<String, Error> {
     let agent = client(world, "billing-bot").await?;
     let mut bytes = 0;
     for node in world.cluster.nodes() {
-        learn_from(world, &agent, node).await?;
+        read_until_released(world, &agent, node).await?;
         let pid = world.cluster.pid(node)?;
         world
             .stage
             .show_command(&format!("gcore -a -o cores/node-{node} {pid}"))?;
         let core = world.cluster.core_dump(node).await?;
         bytes += fs::metadata(&core).map_err(|error| file(&core, &error))?.len();
-        world.known.cores.insert(node, core);
+        world.evidence.cores.insert(node, core);
         let metrics = world.cluster.http(node, "/metrics").await?;
         ensure(
             metrics.status == 200,
             format!("node {node} gives no metrics ({})", metrics.status),
         )?;
-        world.known.metrics.insert(node, metrics.body);
+        world.evidence.metrics.insert(node, metrics.body);
     }
     Ok(format!(
         "{} MiB of memory of three processes, each taken right after it released a fragment",
@@ -81,9 +82,9 @@ pub(crate) async fn dump(world: &mut World) -> Result<String, Error> {
 }
 
 /// Reads until this node has released its fragment. A read asks the nearest t nodes; if one is paused, it asks another.
-async fn learn_from(world: &mut World, agent: &Client, node: u16) -> Result<(), Error> {
+async fn read_until_released(world: &mut World, agent: &Client, node: u16) -> Result<(), Error> {
     for _ in 0..READS_MAX {
-        let answered = world.known.learn(agent).await?;
+        let answered = world.evidence.record_key_material(agent).await?;
         if answered.contains(&node) {
             return Ok(());
         }
@@ -91,7 +92,7 @@ async fn learn_from(world: &mut World, agent: &Client, node: u16) -> Result<(), 
             continue;
         };
         world.cluster.pause(other)?;
-        let read = world.known.learn(agent).await;
+        let read = world.evidence.record_key_material(agent).await;
         world.cluster.resume(other)?;
         if read?.contains(&node) {
             return Ok(());
@@ -100,7 +101,7 @@ async fn learn_from(world: &mut World, agent: &Client, node: u16) -> Result<(), 
     Err(local(format!("node {node} released no fragment in {READS_MAX} reads")))
 }
 
-/// Step 9.
+/// Runs step 9: searches everything for the secret and its key material.
 pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
     let canary = format!("canary_{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
     let needles = needles(world, &canary)?;
@@ -108,7 +109,7 @@ pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
 
     let (roots, except) = world.cluster.scanned();
     let mut report = scan(&roots, &except, &needles);
-    for (node, text) in &world.known.metrics {
+    for (node, text) in &world.evidence.metrics {
         scan_reader(
             Location::Text(format!("the metrics of node {node}")),
             text.as_bytes(),
@@ -117,27 +118,27 @@ pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
         );
     }
     world.cluster.scan_processes(&needles, &mut report)?;
-    for core in world.known.cores.values() {
+    for core in world.evidence.cores.values() {
         report.merge(scan(std::slice::from_ref(core), &[], &needles));
     }
     report.merge(scan(std::slice::from_ref(&planted.core), &[], &needles));
     verdict(world, &needles, &report, &planted)
 }
 
-/// What must not be found, and the canary.
+/// Compiles the needles: everything that must not be found, and the canary.
 fn needles(world: &World, canary: &str) -> Result<Needles, Error> {
     let mut needles = vec![
         Needle::new("the value", world.value.as_bytes()),
         Needle::new(CANARY, canary.as_bytes()),
-        Needle::new(NAME, secret().as_bytes()),
+        Needle::new(SECRET_NAME_LABEL, secret().as_bytes()),
     ];
     let data_key = world
-        .known
+        .evidence
         .data_key
         .as_ref()
         .ok_or_else(|| local("the data key is not known"))?;
     needles.push(Needle::new("the data key", data_key.as_slice()));
-    for (node, fragment) in &world.known.fragments {
+    for (node, fragment) in &world.evidence.fragments {
         let (scalar, mask) = fragment
             .split_at_checked(SCALAR_BYTES)
             .ok_or_else(|| local("a fragment is too short"))?;
@@ -156,14 +157,14 @@ fn mask_name(node: u16) -> String {
     format!("the blinding of node {node}")
 }
 
-/// Where the canary was planted.
-struct Planted {
+/// The log file and the core dump in which the canary was planted.
+struct CanaryLocations {
     file: PathBuf,
     core: PathBuf,
 }
 
 /// Plants the canary among the logs, and in the memory of a process that is dumped like the nodes.
-async fn plant(world: &World, canary: &str) -> Result<Planted, Error> {
+async fn plant(world: &World, canary: &str) -> Result<CanaryLocations, Error> {
     let failed = |error: std::io::Error| local(format!("the canary could not be planted: {error}"));
     let planted = world.cluster.root().join("logs/canary.log");
     fs::write(&planted, format!("a line with {canary} in it\n")).map_err(|error| file(&planted, &error))?;
@@ -178,45 +179,45 @@ async fn plant(world: &World, canary: &str) -> Result<Planted, Error> {
     let pipes = holder.stdin.take().zip(holder.stdout.take());
     let (mut stdin, mut stdout) = pipes.ok_or_else(|| local("the canary's holder has no pipes"))?;
     stdin.write_all(canary.as_bytes()).await.map_err(failed)?;
-    let mut back = vec![0; canary.len()];
-    stdout.read_exact(&mut back).await.map_err(failed)?;
+    let mut echoed = vec![0; canary.len()];
+    stdout.read_exact(&mut echoed).await.map_err(failed)?;
     let core = core_dump(pid, &world.cluster.paths().cores().join("canary")).await;
     holder.kill().await.map_err(failed)?;
-    Ok(Planted {
+    Ok(CanaryLocations {
         file: planted,
         core: core.map_err(|error| local(error.to_string()))?,
     })
 }
 
-/// Whether a needle may be there: a node's memory may hold its own fragment and the names that it serves, and the
+/// Returns whether a hit is expected. A node's memory may hold its own fragment and the names that it serves, and the
 /// canary may be where it was planted.
-fn allowed(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &Planted) -> bool {
+fn is_expected(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &CanaryLocations) -> bool {
     let Location::File(path) = &hit.place else { return false };
     if hit.needle == CANARY {
         return *path == planted.file || *path == planted.core;
     }
-    let own = |node| hit.needle == NAME || hit.needle == scalar_name(node) || hit.needle == mask_name(node);
+    let own = |node| hit.needle == SECRET_NAME_LABEL || hit.needle == scalar_name(node) || hit.needle == mask_name(node);
     cores.iter().any(|(node, core)| core == path && own(*node))
 }
 
-fn verdict(world: &World, needles: &Needles, report: &Report, planted: &Planted) -> Result<String, Error> {
-    let cores = &world.known.cores;
-    let (fine, bad): (Vec<&Hit>, Vec<&Hit>) = report.hits.iter().partition(|hit| allowed(hit, cores, planted));
+fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLocations) -> Result<String, Error> {
+    let cores = &world.evidence.cores;
+    let (expected, unexpected): (Vec<&Hit>, Vec<&Hit>) = report.hits.iter().partition(|hit| is_expected(hit, cores, planted));
     let count = |hits: &[&Hit], name: &str| hits.iter().filter(|hit| hit.needle == name).count();
     for name in needles.names().iter().filter(|name| *name != CANARY) {
-        let own = match count(&fine, name) {
+        let own = match count(&expected, name) {
             0 => String::new(),
             _ => "   (found in memory of the node that may hold it)".to_owned(),
         };
         world
             .stage
-            .tell(&format!("{name:24} {} hits{own}", count(&bad, name)))?;
+            .tell(&format!("{name:24} {} hits{own}", count(&unexpected, name)))?;
     }
-    let found = |name: &str, path: &Path| {
+    let was_found = |name: &str, path: &Path| {
         let place = Location::File(path.to_path_buf());
-        fine.iter().any(|hit| hit.needle == name && hit.place == place)
+        expected.iter().any(|hit| hit.needle == name && hit.place == place)
     };
-    let planted_found = found(CANARY, &planted.file) && found(CANARY, &planted.core);
+    let planted_found = was_found(CANARY, &planted.file) && was_found(CANARY, &planted.core);
     world.stage.tell(&format!(
         "{CANARY:24} {}",
         if planted_found {
@@ -228,15 +229,15 @@ fn verdict(world: &World, needles: &Needles, report: &Report, planted: &Planted)
     if let Some((place, error)) = report.unread.first() {
         return Err(local(format!("{place} could not be searched: {error}")));
     }
-    if !bad.is_empty() {
-        let error = local(format!("{} hits where there must be none", bad.len()));
-        return Err(bad.iter().fold(error, |error, hit| error.because(hit.to_string())));
+    if !unexpected.is_empty() {
+        let error = local(format!("{} hits where there must be none", unexpected.len()));
+        return Err(unexpected.iter().fold(error, |error, hit| error.because(hit.to_string())));
     }
     ensure(planted_found, "the canary was not found, so the search proves nothing")?;
     for (node, core) in cores {
-        let what =
+        let message =
             format!("the core dump of node {node} does not hold a name that the node knows, so it proves nothing");
-        ensure(found(NAME, core), what)?;
+        ensure(was_found(SECRET_NAME_LABEL, core), message)?;
     }
     Ok(format!(
         "{} places, {} MiB, {} needles in every form: 0 hits; what was planted was found in the same search",

@@ -1,5 +1,5 @@
-//! `demo`: the whole story on a cluster of real processes. Each step shows the command that a user would type, its
-//! output, and what proves it. At the end comes a search for everything that no node may ever have held.
+//! `demo`: shows the life of a secret on a cluster of real processes. Each step shows the command that a user would
+//! type, its output, and the proof. The last step searches for everything that no node may ever have held.
 //!
 //! To search for them, the demo must know the data key and the fragments of its own secret. Only a client with the
 //! feature `evidence` reveals them, and no release has it. The other demos need neither.
@@ -45,8 +45,8 @@ pub struct Demo {
     members: bool,
 }
 
-/// Refuses a folder that has content: the demo creates everything that it shows.
-fn unused(folder: &Path) -> Result<(), Error> {
+/// Rejects a directory that is not empty, because the demo creates everything that it shows.
+fn require_empty(folder: &Path) -> Result<(), Error> {
     let mut entries = match folder.read_dir() {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -71,29 +71,29 @@ pub async fn demo(demo: &Demo) -> Result<u8, Error> {
     } else if demo.members {
         members::play().await
     } else {
-        cluster(demo).await
+        main_demo(demo).await
     }
 }
 
-/// The story of a secret.
+/// Runs the main demo, which follows one secret.
 #[cfg(feature = "evidence")]
-async fn cluster(demo: &Demo) -> Result<u8, Error> {
-    demo.keep.as_deref().map_or(Ok(()), unused)?;
+async fn main_demo(demo: &Demo) -> Result<u8, Error> {
+    demo.keep.as_deref().map_or(Ok(()), require_empty)?;
     story::play(demo.keep.as_deref()).await
 }
 
-/// Without the feature, the demo cannot run: says how to build it.
+/// Fails with build instructions, because the main demo needs the feature `evidence`.
 #[cfg(not(feature = "evidence"))]
-async fn cluster(demo: &Demo) -> Result<u8, Error> {
-    demo.keep.as_deref().map_or(Ok(()), unused)?;
-    let kept = demo
+async fn main_demo(demo: &Demo) -> Result<u8, Error> {
+    demo.keep.as_deref().map_or(Ok(()), require_empty)?;
+    let keep_option = demo
         .keep
         .as_ref()
         .map(|folder| format!(" --keep {}", folder.display()))
         .unwrap_or_default();
     Err(symbolon_cli_common::failure::local("this build cannot show the evidence")
         .because("the demo searches for data keys and fragments, which only a client built with the feature 'evidence' tells")
-        .next(format!("make demo, or cargo run -p symbolon-cli --features evidence -- demo{kept}")))
+        .next(format!("make demo, or cargo run -p symbolon-cli --features evidence -- demo{keep_option}")))
 }
 
 #[cfg(test)]
@@ -103,10 +103,10 @@ mod tests {
     #[test]
     fn a_folder_that_was_used_is_refused_and_another_recommended() {
         let folder = tempfile::tempdir().unwrap();
-        unused(folder.path()).unwrap();
-        unused(&folder.path().join("new")).unwrap();
+        require_empty(folder.path()).unwrap();
+        require_empty(&folder.path().join("new")).unwrap();
         std::fs::write(folder.path().join("left"), "").unwrap();
-        let error = unused(folder.path()).unwrap_err().to_string();
+        let error = require_empty(folder.path()).unwrap_err().to_string();
         assert!(error.contains("symbolon demo --keep NEW-FOLDER"), "{error}");
     }
 }

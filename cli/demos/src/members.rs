@@ -1,4 +1,5 @@
-//! `demo --members`: nodes burn down with their tokens, and new ones take their places while programs read, write and watch.
+//! `demo --members`: nodes are destroyed together with their HSM tokens, and new ones replace them while programs read,
+//! write and watch.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,28 +20,28 @@ use tokio::time::{sleep, timeout};
 use super::stage::{Stage, ensure};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
-/// Secrets that are there before anything happens.
+/// The number of secrets that are stored before the scenario begins.
 const SECRETS: usize = 1_000;
-/// Secrets that are read or written at once.
-const AT_ONCE: usize = 16;
+/// The number of secrets that are read or written concurrently.
+const CONCURRENCY: usize = 16;
 const PROGRAMS: usize = 8;
-/// The programs work this long before the accident, and after the change.
-const CALM: Duration = Duration::from_secs(2);
-/// Nobody may wait longer.
+/// How long the programs run undisturbed, before the nodes are lost and after they are replaced.
+const STEADY_PERIOD: Duration = Duration::from_secs(2);
+/// The longest time that one read or write may take.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A watch may report the last change this much later.
+/// The time within which a watch must report the last change.
 const WATCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// One accident: how many nodes there are, which of them burn down, and which take their places.
-struct Accident {
+/// One scenario: the size of the cluster, the nodes that are destroyed, and the nodes that replace them.
+struct Scenario {
     nodes: u16,
     lost: &'static [u16],
     new: &'static [u16],
     titles: [&'static str; 3],
 }
 
-const ACCIDENTS: [Accident; 2] = [
-    Accident {
+const SCENARIOS: [Scenario; 2] = [
+    Scenario {
         nodes: 3,
         lost: &[3],
         new: &[4],
@@ -50,7 +51,7 @@ const ACCIDENTS: [Accident; 2] = [
             "each two nodes open every value",
         ],
     },
-    Accident {
+    Scenario {
         nodes: 5,
         lost: &[4, 5],
         new: &[6, 7],
@@ -62,16 +63,16 @@ const ACCIDENTS: [Accident; 2] = [
     },
 ];
 
-/// Plays the story; exit code 0 only if every step held.
+/// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn play() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let mut stage = Stage::new(root.path(), &root.path().join("config.toml"));
-    for accident in &ACCIDENTS {
-        if !accident.play(&mut stage, root.path()).await? {
+    for scenario in &SCENARIOS {
+        if !scenario.play(&mut stage, root.path()).await? {
             break;
         }
     }
-    let planned = ACCIDENTS.iter().map(|accident| accident.titles.len()).sum();
+    let planned = SCENARIOS.iter().map(|scenario| scenario.titles.len()).sum();
     Ok(if stage.finish(planned)? {
         DONE
     } else {
@@ -79,13 +80,13 @@ pub(super) async fn play() -> Result<u8, Error> {
     })
 }
 
-impl Accident {
-    /// Returns whether all steps held.
+impl Scenario {
+    /// Runs this scenario, and returns whether all its steps succeeded.
     async fn play(&self, stage: &mut Stage, root: &Path) -> Result<bool, Error> {
         let [first, second, third] = self.titles;
         let since = stage.begin(first)?;
-        let raised = self.raise(stage, root).await;
-        let mut cluster = match raised {
+        let started = self.start_cluster(stage, root).await;
+        let mut cluster = match started {
             Ok(cluster) => cluster,
             Err(error) => return stage.failed(first, since, &error).map(|()| false),
         };
@@ -96,13 +97,13 @@ impl Accident {
             return Ok(false);
         }
         let since = stage.begin(third)?;
-        let opened = self.open(stage, &mut cluster).await;
-        let held = stage.ended(third, since, opened)?;
+        let opened = self.check_all_quorums(stage, &mut cluster).await;
+        let succeeded = stage.ended(third, since, opened)?;
         cluster.stop_all().await?;
-        Ok(held)
+        Ok(succeeded)
     }
 
-    async fn raise(&self, stage: &Stage, root: &Path) -> Result<Cluster, Error> {
+    async fn start_cluster(&self, stage: &Stage, root: &Path) -> Result<Cluster, Error> {
         let token = match symbolon_devcluster::softhsm_installed() {
             true => TokenKind::SoftHsm,
             false => TokenKind::Software,
@@ -121,17 +122,17 @@ impl Accident {
         let policy = root.join("operators.cedar");
         std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
         stage
-            .quiet_must(&["--context", &context, "policy", "apply", "operators.cedar"])
+            .run_checked_quietly(&["--context", &context, "policy", "apply", "operators.cedar"])
             .await?;
         let client = cluster.operator().await?;
-        each_secret(&client, async |client, path, value| {
+        for_each_secret(&client, async |client, path, value| {
             client
                 .put(&path, value.as_bytes(), PutOptions::default())
                 .await
                 .map(drop)
         })
         .await?;
-        stage.must(&["--context", &context, "status"], None).await?;
+        stage.run_checked(&["--context", &context, "status"], None).await?;
         Ok(cluster)
     }
 
@@ -141,9 +142,9 @@ impl Accident {
         let mut programs = JoinSet::new();
         for program in 0..PROGRAMS {
             let client = cluster.operator().await?;
-            programs.spawn(work(client, program, Arc::clone(&stop)));
+            programs.spawn(run_worker(client, program, Arc::clone(&stop)));
         }
-        sleep(CALM).await;
+        sleep(STEADY_PERIOD).await;
         let mut arguments = vec!["--context".to_owned(), context, "node".into(), "replace".into()];
         for node in self.lost {
             cluster.burn(*node)?;
@@ -158,38 +159,38 @@ impl Accident {
         arguments.push("--yes".to_owned());
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         tokio::select! {
-            shown = stage.must(&arguments, None) => drop(shown?),
-            // They go on until they are told to stop.
+            output = stage.run_checked(&arguments, None) => drop(output?),
+            // The programs run until they are stopped, so one that ends now has failed.
             Some(ended) = programs.join_next() => {
                 ended.map_err(|error| local(error.to_string()))??;
             }
         }
-        sleep(CALM).await;
+        sleep(STEADY_PERIOD).await;
         stop.store(true, Ordering::Relaxed);
-        let mut all = WorkerResult::default();
-        while let Some(worked) = programs.join_next().await {
-            let worked = worked.map_err(|error| local(error.to_string()))??;
-            all.done += worked.done;
-            all.longest = all.longest.max(worked.longest);
+        let mut total = WorkerResult::default();
+        while let Some(stats) = programs.join_next().await {
+            let stats = stats.map_err(|error| local(error.to_string()))??;
+            total.operations += stats.operations;
+            total.longest = total.longest.max(stats.longest);
         }
-        let waited = all.longest.as_secs_f64();
-        ensure(all.longest <= WAIT_MAX, format!("one read or write took {waited:.1} s"))?;
+        let waited = total.longest.as_secs_f64();
+        ensure(total.longest <= WAIT_MAX, format!("one read or write took {waited:.1} s"))?;
         Ok(format!(
             "{PROGRAMS} programs read and wrote {} times; none failed, the longest took {waited:.1} s, and their watches missed nothing",
-            grouped(all.done)
+            grouped(total.operations)
         ))
     }
 
-    /// Lets every set of t nodes open every value, without the others.
-    async fn open(&self, stage: &Stage, cluster: &mut Cluster) -> Result<String, Error> {
-        let (nodes, away) = (cluster.nodes(), usize::from(self.nodes / 2));
+    /// Checks that every set of t nodes can decrypt every value while the others are stopped.
+    async fn check_all_quorums(&self, stage: &Stage, cluster: &mut Cluster) -> Result<String, Error> {
+        let (nodes, stopped) = (cluster.nodes(), usize::from(self.nodes / 2));
         let mut sets = 0;
-        for away in subsets(&nodes, away) {
-            for node in &away {
+        for stopped in subsets(&nodes, stopped) {
+            for node in &stopped {
                 cluster.stop(*node).await?;
             }
             let client = cluster.operator().await?;
-            each_secret(&client, async |client, path, value| {
+            for_each_secret(&client, async |client, path, value| {
                 let read = client.get(&path, None, "").await?;
                 ensure(
                     read.value.expose() == value.as_bytes(),
@@ -203,7 +204,7 @@ impl Accident {
             sets += 1;
             cluster.start_all(READY_WITHIN).await?;
         }
-        stage.tell(&format!("{sets} times, {away} of {} nodes were stopped", self.nodes))?;
+        stage.tell(&format!("{sets} times, {stopped} of {} nodes were stopped", self.nodes))?;
         Ok(format!(
             "all {} values were opened each time",
             grouped((SECRETS + PROGRAMS) as u64)
@@ -211,7 +212,7 @@ impl Accident {
     }
 }
 
-/// All subsets of this size.
+/// Returns all subsets of this size.
 fn subsets(nodes: &[u16], size: usize) -> Vec<Vec<u16>> {
     match (size, nodes.split_first()) {
         (0, _) => vec![Vec::new()],
@@ -226,15 +227,15 @@ fn subsets(nodes: &[u16], size: usize) -> Vec<Vec<u16>> {
     }
 }
 
-/// Does the same with each secret, several at once.
-async fn each_secret<F>(client: &Client, one: F) -> Result<(), Error>
+/// Runs an operation on each secret, several concurrently.
+async fn for_each_secret<F>(client: &Client, operation: F) -> Result<(), Error>
 where
     F: AsyncFn(Client, String, String) -> Result<(), Error>,
 {
-    let one = &one;
-    let lanes = (0..AT_ONCE).map(|lane| async move {
-        for secret in (lane..SECRETS).step_by(AT_ONCE) {
-            one(
+    let operation = &operation;
+    let lanes = (0..CONCURRENCY).map(|lane| async move {
+        for secret in (lane..SECRETS).step_by(CONCURRENCY) {
+            operation(
                 client.clone(),
                 format!("prod/{}/{secret}", secret % 10),
                 format!("value {secret}"),
@@ -246,24 +247,24 @@ where
     futures::future::try_join_all(lanes).await.map(drop)
 }
 
-/// What one program did.
+/// The number of operations that one program completed, and the duration of its slowest one.
 #[derive(Default)]
 struct WorkerResult {
-    done: u64,
+    operations: u64,
     longest: Duration,
 }
 
 /// Writes a value, reads it back, and watches the secret, until `stop`. Fails if anything fails or was missed.
-async fn work(client: Client, program: usize, stop: Arc<AtomicBool>) -> Result<WorkerResult, Error> {
+async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Result<WorkerResult, Error> {
     let path = format!("load/{program}/value");
     let first = client.put(&path, b"0", PutOptions::default()).await?.version;
     let mut watch = client.watch(&path, None).await?;
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let sees = Arc::clone(&seen);
+    let recorder = Arc::clone(&seen);
     let watching = tokio::spawn(async move {
         loop {
             match watch.next().await {
-                Ok(change) => sees
+                Ok(change) => recorder
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .extend(change.versions),
@@ -271,23 +272,23 @@ async fn work(client: Client, program: usize, stop: Arc<AtomicBool>) -> Result<W
             }
         }
     });
-    let (mut worked, mut last) = (WorkerResult::default(), first);
+    let (mut stats, mut last) = (WorkerResult::default(), first);
     while !stop.load(Ordering::Relaxed) {
-        let value = worked.done.to_string();
+        let value = stats.operations.to_string();
         let since = Instant::now();
         last = client
             .put(&path, value.as_bytes(), PutOptions::default())
             .await?
             .version;
-        let wrote = since.elapsed();
+        let write_time = since.elapsed();
         let since = Instant::now();
         let read = client.get(&path, None, "").await?;
-        worked.longest = worked.longest.max(wrote).max(since.elapsed());
+        stats.longest = stats.longest.max(write_time).max(since.elapsed());
         ensure(
             read.value.expose() == value.as_bytes(),
             format!("{path} has another value than the one written"),
         )?;
-        worked.done += 2;
+        stats.operations += 2;
     }
     let all_seen = async {
         while seen.lock().unwrap_or_else(PoisonError::into_inner).last() != Some(&last) && !watching.is_finished() {
@@ -311,7 +312,7 @@ async fn work(client: Client, program: usize, stop: Arc<AtomicBool>) -> Result<W
         in_time.is_ok() && missed == 0,
         format!("the watch of {path} missed {missed} changes"),
     )?;
-    Ok(worked)
+    Ok(stats)
 }
 
 #[cfg(test)]

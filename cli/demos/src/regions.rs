@@ -17,18 +17,18 @@ use tokio::time::sleep;
 use super::stage::Stage;
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
-/// Regions of the nodes, in turn: the first two have two nodes each.
+/// The regions, which are assigned to the nodes in turn, so that the first two have two nodes each.
 const REGIONS: [&str; 3] = ["eu-west", "us-east", "ap-northeast"];
 /// The client's region.
-const CLIENT: &str = "eu-west";
+const CLIENT_REGION: &str = "eu-west";
 const SECRET: &str = "prod/db/password";
-/// Reads or writes per latency, which is their median.
+/// The number of reads or writes whose median is reported as the latency.
 const SAMPLES: usize = 100;
 /// The region that is lost.
-const LOST: &str = "us-east";
+const LOST_REGION: &str = "us-east";
 /// How long the load lasts before a region is lost, and after that.
-const LOAD: Duration = Duration::from_secs(5);
-/// Workers that read, and as many that write.
+const LOAD_DURATION: Duration = Duration::from_secs(5);
+/// The number of workers that read. As many again write.
 const WORKERS: usize = 8;
 
 const TITLES: [&str; 4] = [
@@ -38,7 +38,7 @@ const TITLES: [&str; 4] = [
     "what distance costs without it",
 ];
 
-/// One-way delay between public clouds' regions of these names: half of the round trips that they publish.
+/// Returns the one-way delay between the public clouds' regions of these names: half of the published round-trip time.
 fn one_way(from: &str, to: &str) -> Duration {
     let ms = match (from, to) {
         _ if from == to => 0.3,
@@ -49,39 +49,39 @@ fn one_way(from: &str, to: &str) -> Duration {
     Duration::from_secs_f64(ms / 1000.0)
 }
 
-struct World {
+struct DemoState {
     stage: Stage,
     cluster: Cluster,
     client: Client,
     _relays: Relays,
 }
 
-/// Plays the story; exit code 0 only if every step held.
+/// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn play() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let stage = Stage::new(root.path(), &root.path().join("config.toml"));
     let [first, ..] = TITLES;
     let since = stage.begin(first)?;
-    let mut world = raise(stage, root.path()).await?;
+    let mut world = set_up(stage, root.path()).await?;
     world
         .stage
         .held(first, since, "losing any region leaves three of five")?;
     for (number, title) in TITLES.iter().enumerate().skip(1) {
         let since = world.stage.begin(title)?;
-        let played = match number {
-            2 => lose(&mut world).await,
+        let result = match number {
+            2 => lose_region(&mut world).await,
             _ => measure(&mut world).await,
         };
-        if !world.stage.ended(title, since, played)? {
+        if !world.stage.ended(title, since, result)? {
             break;
         }
     }
-    let held = world.stage.finish(TITLES.len())?;
+    let succeeded = world.stage.finish(TITLES.len())?;
     world.cluster.stop_all().await?;
-    Ok(if held { DONE } else { Exit::Failure as u8 })
+    Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
+async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
     let token = match symbolon_devcluster::softhsm_installed() {
         true => TokenKind::SoftHsm,
         false => TokenKind::Software,
@@ -95,17 +95,17 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
         ..Spec::default()
     };
     let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
-    let relays = cluster.relay(&REGIONS, CLIENT, one_way)?;
+    let relays = cluster.relay(&REGIONS, CLIENT_REGION, one_way)?;
     cluster.start_all(READY_WITHIN).await?;
     let identity = cluster.paths().identity("op-1");
     write_context(&root.join("config.toml"), "demo", cluster.endpoint(), &identity)?;
     let policy = root.join("operators.cedar");
     std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-    stage.quiet_must(&["policy", "apply", "operators.cedar"]).await?;
-    stage.must(&["put", SECRET, "-"], Some(b"hunter2")).await?;
-    stage.must(&["status"], None).await?;
+    stage.run_checked_quietly(&["policy", "apply", "operators.cedar"]).await?;
+    stage.run_checked(&["put", SECRET, "-"], Some(b"hunter2")).await?;
+    stage.run_checked(&["status"], None).await?;
     let client = cluster.operator().await?;
-    Ok(World {
+    Ok(DemoState {
         stage,
         cluster,
         client,
@@ -113,50 +113,51 @@ async fn raise(stage: Stage, root: &Path) -> Result<World, Error> {
     })
 }
 
-/// A node's region.
+/// Returns a node's region.
 fn region(node: u16) -> &'static str {
     let place = REGIONS.iter().cycle().nth(usize::from(node).saturating_sub(1));
     place.copied().unwrap_or_default()
 }
 
-/// The latency that distance alone causes for a client in `CLIENT`, with these nodes: of a read, and of a write.
-fn distance(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Duration, Duration)> {
+/// Returns the read latency and the write latency that distance alone causes for a client in `CLIENT_REGION`, with these
+/// nodes.
+fn network_latency(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Duration, Duration)> {
     let nth = |mut times: Vec<Duration>, nth: usize| {
         times.sort_unstable();
         times.get(nth.checked_sub(1)?).copied()
     };
-    let (here, there) = (CLIENT, region(leader));
-    let read = nodes.iter().map(|node| 2 * one_way(here, region(*node))).collect();
-    let committed = nodes.iter().map(|node| 2 * one_way(there, region(*node))).collect();
-    // The leader tells the nodes that the write is committed; the client waits until t of them say so.
-    let told = nodes
+    let (client_region, leader_region) = (CLIENT_REGION, region(leader));
+    let read = nodes.iter().map(|node| 2 * one_way(client_region, region(*node))).collect();
+    let committed = nodes.iter().map(|node| 2 * one_way(leader_region, region(*node))).collect();
+    // The leader notifies the nodes that the write is committed, and the client waits until t of them confirm it.
+    let confirmed = nodes
         .iter()
-        .map(|node| one_way(there, region(*node)) + one_way(region(*node), here))
+        .map(|node| one_way(leader_region, region(*node)) + one_way(region(*node), client_region))
         .collect();
-    let write = one_way(here, there) + nth(committed, threshold)? + nth(told, threshold)?;
+    let write = one_way(client_region, leader_region) + nth(committed, threshold)? + nth(confirmed, threshold)?;
     Some((nth(read, threshold)?, write))
 }
 
-/// The median of `SAMPLES` durations, measured one after the other.
-async fn middle(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Result<Duration, Error> {
+/// Runs an operation `SAMPLES` times in sequence, and returns the median duration.
+async fn median_latency(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Result<Duration, Error> {
     // Warm up: connections and sessions must exist before the measurement.
     for _ in 0..3 {
         work().await?;
     }
-    let mut took = Vec::with_capacity(SAMPLES);
+    let mut durations = Vec::with_capacity(SAMPLES);
     for _ in 0..SAMPLES {
         let since = Instant::now();
         work().await?;
-        took.push(since.elapsed());
+        durations.push(since.elapsed());
     }
-    took.sort_unstable();
-    took.get(SAMPLES / 2)
+    durations.sort_unstable();
+    durations.get(SAMPLES / 2)
         .copied()
         .ok_or_else(|| local("nothing was measured"))
 }
 
-async fn measure(world: &mut World) -> Result<String, Error> {
-    let World { client, cluster, .. } = world;
+async fn measure(world: &mut DemoState) -> Result<String, Error> {
+    let DemoState { client, cluster, .. } = world;
     let leader = cluster.leader(client).await?;
     let mut nodes = Vec::new();
     for node in cluster.nodes() {
@@ -164,18 +165,18 @@ async fn measure(world: &mut World) -> Result<String, Error> {
             nodes.push(node);
         }
     }
-    let far = distance(&nodes, leader, usize::from(client.roster().threshold));
+    let far = network_latency(&nodes, leader, usize::from(client.roster().threshold));
     let (far_read, far_write) = far.ok_or_else(|| local("too few nodes run"))?;
-    let read = middle(async || client.get(SECRET, None, "").await.map(|_| ())).await?;
+    let read = median_latency(async || client.get(SECRET, None, "").await.map(|_| ())).await?;
     let put = async || client.put(SECRET, b"hunter2", PutOptions::default()).await.map(|_| ());
-    let write = middle(put).await?;
-    let row = |what: &str, far: Duration, took: Duration, way: String| {
+    let write = median_latency(put).await?;
+    let row = |operation: &str, network: Duration, measured: Duration, route: String| {
         Record::new()
-            .with("operation", what)
-            .with("distance_ms", format!("{:.1}", ms(far)))
-            .with("p50_ms", format!("{:.1}", ms(took)))
-            .with("beside_ms", format!("{:.1}", ms(took) - ms(far)))
-            .with("distance_is", way)
+            .with("operation", operation)
+            .with("distance_ms", format!("{:.1}", ms(network)))
+            .with("p50_ms", format!("{:.1}", ms(measured)))
+            .with("beside_ms", format!("{:.1}", ms(measured) - ms(network)))
+            .with("distance_is", route)
     };
     let rows = [
         row(
@@ -196,7 +197,7 @@ async fn measure(world: &mut World) -> Result<String, Error> {
     ];
     Output::default().list(&rows, "")?;
     Ok(format!(
-        "p50 of {SAMPLES} by a client in {CLIENT}: read {:.1} ms, write {:.1} ms",
+        "p50 of {SAMPLES} by a client in {CLIENT_REGION}: read {:.1} ms, write {:.1} ms",
         ms(read),
         ms(write)
     ))
@@ -214,8 +215,8 @@ struct WorkerResult {
 }
 
 /// Repeats one operation until `stop`. The longest time between two successes is how long a user would have waited.
-async fn work(stop: Arc<AtomicBool>, mut one: impl AsyncFnMut() -> Result<(), Error>) -> WorkerResult {
-    let (mut worked, mut last) = (
+async fn work(stop: Arc<AtomicBool>, mut operation: impl AsyncFnMut() -> Result<(), Error>) -> WorkerResult {
+    let (mut stats, mut last) = (
         WorkerResult {
             done: 0,
             failed: Vec::new(),
@@ -224,75 +225,75 @@ async fn work(stop: Arc<AtomicBool>, mut one: impl AsyncFnMut() -> Result<(), Er
         Instant::now(),
     );
     while !stop.load(Ordering::Relaxed) {
-        match one().await {
+        match operation().await {
             Ok(()) => {
-                worked.done += 1;
-                worked.longest = worked.longest.max(last.elapsed());
+                stats.done += 1;
+                stats.longest = stats.longest.max(last.elapsed());
                 last = Instant::now();
             }
-            Err(error) => worked.failed.push(error),
+            Err(error) => stats.failed.push(error),
         }
     }
-    worked
+    stats
 }
 
-async fn lose(world: &mut World) -> Result<String, Error> {
+async fn lose_region(world: &mut DemoState) -> Result<String, Error> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut load = Vec::new();
     for worker in 0..WORKERS {
         let (client, path) = (world.client.clone(), format!("load/{worker}"));
         client.put(&path, b"0", PutOptions::default()).await?;
-        let (reader, read, wrote) = (client.clone(), path.clone(), path);
+        let (reader, read_path, write_path) = (client.clone(), path.clone(), path);
         load.push((
             "reads",
             tokio::spawn(work(Arc::clone(&stop), async move || {
-                reader.get(&read, None, "").await.map(|_| ())
+                reader.get(&read_path, None, "").await.map(|_| ())
             })),
         ));
         load.push((
             "writes",
             tokio::spawn(work(Arc::clone(&stop), async move || {
-                let put = client.put(&wrote, b"1", PutOptions::default());
+                let put = client.put(&write_path, b"1", PutOptions::default());
                 put.await.map(|_| ())
             })),
         ));
     }
-    sleep(LOAD).await;
+    sleep(LOAD_DURATION).await;
     let mut lost = world.cluster.nodes();
-    lost.retain(|node| region(*node) == LOST);
+    lost.retain(|node| region(*node) == LOST_REGION);
     for node in &lost {
         world.cluster.kill(*node)?;
     }
     world.stage.tell(&format!(
-        "{LOST} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers worked"
+        "{LOST_REGION} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers worked"
     ))?;
-    sleep(LOAD).await;
+    sleep(LOAD_DURATION).await;
     stop.store(true, Ordering::Relaxed);
     let mut rows: Vec<Record> = Vec::new();
     let (mut failed, mut longest) = (Vec::new(), Duration::ZERO);
     for kind in ["reads", "writes"] {
-        let mut all = WorkerResult {
+        let mut total = WorkerResult {
             done: 0,
             failed: Vec::new(),
             longest: Duration::ZERO,
         };
-        for (_, worker) in load.iter_mut().filter(|(one, _)| *one == kind) {
-            let worked = worker.await.map_err(|error| local(error.to_string()))?;
-            all = WorkerResult {
-                done: all.done + worked.done,
-                failed: all.failed.into_iter().chain(worked.failed).collect(),
-                longest: all.longest.max(worked.longest),
+        for (_, worker) in load.iter_mut().filter(|(worker_kind, _)| *worker_kind == kind) {
+            let stats = worker.await.map_err(|error| local(error.to_string()))?;
+            total = WorkerResult {
+                done: total.done + stats.done,
+                failed: total.failed.into_iter().chain(stats.failed).collect(),
+                longest: total.longest.max(stats.longest),
             };
         }
         rows.push(
             Record::new()
                 .with("operation", kind)
-                .with("done", all.done)
-                .with("failed", all.failed.len())
-                .with("longest_wait_ms", format!("{:.0}", ms(all.longest))),
+                .with("done", total.done)
+                .with("failed", total.failed.len())
+                .with("longest_wait_ms", format!("{:.0}", ms(total.longest))),
         );
-        failed.extend(all.failed);
-        longest = longest.max(all.longest);
+        failed.extend(total.failed);
+        longest = longest.max(total.longest);
     }
     Output::default().list(&rows, "")?;
     if let Some(error) = failed.first() {

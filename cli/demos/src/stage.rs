@@ -1,4 +1,4 @@
-//! What the audience sees: steps, commands, outputs, proofs, and the table at the end.
+//! Presents a demo: its steps, commands, outputs and proofs, and the summary table at the end.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -11,15 +11,15 @@ use symbolon_cli_common::output::{Output, Record, printable, write_all};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// Lines of a command's output that are shown.
+/// The maximum number of lines that are shown of a command's output.
 const LINES_SHOWN: usize = 40;
 
-/// One step that was played.
+/// The result of one finished step.
 struct Step {
     title: &'static str,
-    /// What proves it, or why it failed.
+    /// The proof that the step succeeded, or the reason why it failed.
     outcome: Result<String, String>,
-    took: Duration,
+    duration: Duration,
 }
 
 /// Runs the steps of a demo, and shows them.
@@ -28,7 +28,7 @@ pub(crate) struct Stage {
     config: PathBuf,
     /// Variables for the commands' environment.
     variables: Vec<(&'static str, OsString)>,
-    painted: bool,
+    use_colour: bool,
     steps: Vec<Step>,
 }
 
@@ -40,14 +40,14 @@ pub(crate) struct CommandOutput {
 }
 
 impl Stage {
-    /// Commands run in `folder`, with `config` as the user's configuration.
+    /// Creates a stage whose commands run in `folder`, with `config` as the user's configuration.
     pub(crate) fn new(folder: &Path, config: &Path) -> Self {
-        let painted = colour(std::io::stdout().is_terminal());
+        let use_colour = colour(std::io::stdout().is_terminal());
         Self {
             folder: folder.to_path_buf(),
             config: config.to_path_buf(),
             variables: Vec::new(),
-            painted,
+            use_colour,
             steps: Vec::new(),
         }
     }
@@ -58,7 +58,7 @@ impl Stage {
     }
 
     fn paint(&self, code: &str, text: &str) -> String {
-        if self.painted {
+        if self.use_colour {
             format!("\x1b[{code}m{text}\x1b[0m")
         } else {
             text.to_owned()
@@ -79,7 +79,7 @@ impl Stage {
         self.steps.push(Step {
             title,
             outcome: Ok(proof),
-            took: since.elapsed(),
+            duration: since.elapsed(),
         });
         Ok(())
     }
@@ -91,19 +91,19 @@ impl Stage {
         self.steps.push(Step {
             title,
             outcome: Err(error.message.clone()),
-            took: since.elapsed(),
+            duration: since.elapsed(),
         });
         Ok(())
     }
 
-    /// Ends a step with its result; returns whether to go on.
+    /// Ends a step with its result, and returns whether to continue.
     pub(crate) fn ended(
         &mut self,
         title: &'static str,
         since: Instant,
-        played: Result<String, Error>,
+        result: Result<String, Error>,
     ) -> Result<bool, Error> {
-        match played {
+        match result {
             Ok(proof) => self.held(title, since, proof).map(|()| true),
             Err(error) => self.failed(title, since, &error).map(|()| false),
         }
@@ -129,25 +129,25 @@ impl Stage {
             }
         });
         self.show_command(&format!("symbolon {}", quoted.collect::<Vec<_>>().join(" ")))?;
-        let shown = self.quietly(arguments, input).await?;
-        let text = format!("{}{}", shown.stdout, shown.stderr);
-        let all = text.lines().count();
+        let output = self.run_quietly(arguments, input).await?;
+        let text = format!("{}{}", output.stdout, output.stderr);
+        let line_count = text.lines().count();
         for line in text.lines().take(LINES_SHOWN) {
             write_all(&format!("     {}\n", printable(line)))?;
         }
-        if all > LINES_SHOWN {
-            write_all(&format!("     … {} more lines\n", all - LINES_SHOWN))?;
+        if line_count > LINES_SHOWN {
+            write_all(&format!("     … {} more lines\n", line_count - LINES_SHOWN))?;
         }
-        Ok(shown)
+        Ok(output)
     }
 
-    /// As [`Stage::symbolon`], without showing anything.
-    pub(crate) async fn quietly(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
+    /// Runs `symbolon` like [`Stage::symbolon`], without showing anything.
+    pub(crate) async fn run_quietly(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
         let mut child = self.start(arguments, input.is_some())?;
         if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
-            stdin.write_all(input).await.map_err(not_run)?;
+            stdin.write_all(input).await.map_err(spawn_error)?;
         }
-        let output = child.wait_with_output().await.map_err(not_run)?;
+        let output = child.wait_with_output().await.map_err(spawn_error)?;
         Ok(CommandOutput {
             code: output.status.code(),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -155,9 +155,9 @@ impl Stage {
         })
     }
 
-    /// Starts `symbolon`, whose streams are pipes.
+    /// Starts `symbolon` with its streams connected to pipes.
     pub(crate) fn start(&self, arguments: &[&str], input: bool) -> Result<Child, Error> {
-        let program = std::env::current_exe().map_err(not_run)?;
+        let program = std::env::current_exe().map_err(spawn_error)?;
         let mut command = Command::new(program);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("SYMBOLON_") {
@@ -172,34 +172,34 @@ impl Stage {
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.stdin(if input { Stdio::piped() } else { Stdio::null() });
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        command.spawn().map_err(not_run)
+        command.spawn().map_err(spawn_error)
     }
 
-    /// As [`Stage::symbolon`], for a command that must succeed.
-    pub(crate) async fn must(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
-        let shown = self.symbolon(arguments, input).await?;
-        expect_code(&shown, 0, arguments)?;
-        Ok(shown)
+    /// Runs `symbolon` like [`Stage::symbolon`], and fails unless it succeeds.
+    pub(crate) async fn run_checked(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
+        let output = self.symbolon(arguments, input).await?;
+        expect_code(&output, 0, arguments)?;
+        Ok(output)
     }
 
-    /// As [`Stage::must`], without showing anything.
-    pub(crate) async fn quiet_must(&self, arguments: &[&str]) -> Result<(), Error> {
-        expect_code(&self.quietly(arguments, None).await?, 0, arguments)
+    /// Runs `symbolon` like [`Stage::run_checked`], without showing anything.
+    pub(crate) async fn run_checked_quietly(&self, arguments: &[&str]) -> Result<(), Error> {
+        expect_code(&self.run_quietly(arguments, None).await?, 0, arguments)
     }
 
     /// Prints the table at the end; returns whether all steps succeeded.
     pub(crate) fn finish(&self, planned: usize) -> Result<bool, Error> {
         write_all(&format!("\n{}\n", self.paint("1", "━━ Summary")))?;
         let record = |step: &Step| {
-            let (verdict, why) = match &step.outcome {
+            let (verdict, detail) = match &step.outcome {
                 Ok(proof) => ("held", proof),
-                Err(why) => ("FAILED", why),
+                Err(detail) => ("FAILED", detail),
             };
             Record::new()
                 .with("step", step.title)
                 .with("verdict", verdict)
-                .with("seconds", format!("{:.1}", step.took.as_secs_f64()))
-                .with("what_shows_it", why.as_str())
+                .with("seconds", format!("{:.1}", step.duration.as_secs_f64()))
+                .with("what_shows_it", detail.as_str())
         };
         Output::default().list(&self.steps.iter().map(record).collect::<Vec<_>>(), "")?;
         let missing = planned.saturating_sub(self.steps.len());
@@ -213,29 +213,29 @@ impl Stage {
     }
 }
 
-fn not_run(error: std::io::Error) -> Error {
+fn spawn_error(error: std::io::Error) -> Error {
     local(format!("symbolon could not be run: {error}"))
 }
 
 /// Fails unless the command had the expected exit code.
-pub(crate) fn expect_code(shown: &CommandOutput, expected: i32, arguments: &[&str]) -> Result<(), Error> {
-    if shown.code == Some(expected) {
+pub(crate) fn expect_code(output: &CommandOutput, expected: i32, arguments: &[&str]) -> Result<(), Error> {
+    if output.code == Some(expected) {
         return Ok(());
     }
-    let found = shown
+    let status = output
         .code
         .map_or_else(|| "a signal".to_owned(), |code| code.to_string());
     let mut error = local(format!(
-        "symbolon {} ended with {found} instead of {expected}",
+        "symbolon {} ended with {status} instead of {expected}",
         arguments.join(" ")
     ));
-    for line in shown.stderr.lines() {
+    for line in output.stderr.lines() {
         error = error.because(line.trim());
     }
     Err(error)
 }
 
 /// Fails unless the condition holds.
-pub(crate) fn ensure(holds: bool, otherwise: impl Into<String>) -> Result<(), Error> {
-    if holds { Ok(()) } else { Err(local(otherwise)) }
+pub(crate) fn ensure(condition: bool, message: impl Into<String>) -> Result<(), Error> {
+    if condition { Ok(()) } else { Err(local(message)) }
 }

@@ -1,4 +1,4 @@
-//! Step 6: reads and writes go on while the leader is killed; no acknowledged write may be lost.
+//! Step 6: reads and writes continue while the leader is killed, and no acknowledged write may be lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,39 +14,39 @@ use super::stage::ensure;
 use super::story::{World, client, secret};
 
 /// How long the load lasts before the kill, and after it.
-const BEFORE: Duration = Duration::from_secs(1);
-const AFTER: Duration = Duration::from_secs(3);
-/// Parallel writers, each with its own secrets.
+const LOAD_BEFORE_KILL: Duration = Duration::from_secs(1);
+const LOAD_AFTER_KILL: Duration = Duration::from_secs(3);
+/// The number of concurrent writers, each with its own secrets.
 const WRITERS: u64 = 4;
-/// Writes of one writer at most, so that checking them stays short.
+/// The maximum number of writes per writer, so that checking them stays short.
 const WRITES_MAX: u64 = 500;
-/// Parallel reads in the final check.
+/// The number of concurrent reads in the final check.
 const CHECKERS: usize = 16;
 /// How long the restarted node may take to catch up.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(15);
 
-/// What the readers saw.
+/// Counters of the reader's results.
 #[derive(Default)]
-struct Reads {
+struct ReadStats {
     while_up: AtomicU64,
     while_down: AtomicU64,
     failed: AtomicU64,
     longest_gap_ms: AtomicU64,
 }
 
-/// Plays the step.
+/// Runs the step, and returns its proof.
 pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
     let (operator, agent) = (client(world, "operator").await?, client(world, "billing-bot").await?);
     let leader = world.cluster.leader(&operator).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let down = Arc::new(AtomicBool::new(false));
-    let reads = Arc::new(Reads::default());
-    let reader = tokio::spawn(read_on(agent.clone(), stop.clone(), down.clone(), reads.clone()));
+    let reads = Arc::new(ReadStats::default());
+    let reader = tokio::spawn(read_until_stopped(agent.clone(), stop.clone(), down.clone(), reads.clone()));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        writers.spawn(write_on(operator.clone(), writer, stop.clone()));
+        writers.spawn(write_until_stopped(operator.clone(), writer, stop.clone()));
     }
-    tokio::time::sleep(BEFORE).await;
+    tokio::time::sleep(LOAD_BEFORE_KILL).await;
     let pid = world.cluster.pid(leader)?;
     world.stage.tell(&format!(
         "{WRITERS} writers and a reader are at work. Node {leader} leads."
@@ -56,7 +56,7 @@ pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
         .show_command(&format!("kill -9 {pid}     # node {leader}"))?;
     world.cluster.kill(leader)?;
     down.store(true, Ordering::SeqCst);
-    tokio::time::sleep(AFTER).await;
+    tokio::time::sleep(LOAD_AFTER_KILL).await;
     let new_leader = world.cluster.leader(&operator).await?;
     down.store(false, Ordering::SeqCst);
     world
@@ -73,37 +73,37 @@ pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
         acknowledged.extend(written.acknowledged);
         unknown += written.unknown;
     }
-    caught_up(&operator, leader).await?;
-    world.stage.must(&["status"], None).await?;
+    wait_for_catch_up(&operator, leader).await?;
+    world.stage.run_checked(&["status"], None).await?;
     let count = acknowledged.len();
-    let lost = check(&agent, acknowledged).await?;
+    let lost = count_lost_writes(&agent, acknowledged).await?;
     ensure(lost == 0, format!("{lost} of {count} acknowledged writes are lost"))?;
-    let (went_on, failed) = (
+    let (reads_while_down, failed) = (
         reads.while_down.load(Ordering::SeqCst),
         reads.failed.load(Ordering::SeqCst),
     );
-    ensure(went_on > 0, "no read succeeded while the node was down")?;
+    ensure(reads_while_down > 0, "no read succeeded while the node was down")?;
     ensure(count > 0, "nothing was acknowledged, so nothing could be lost")?;
     Ok(format!(
-        "{count} acknowledged writes, 0 lost ({unknown} of unknown outcome); {went_on} reads while it was down and {} otherwise, {failed} failed, longest pause {} ms; node {leader} has caught up",
+        "{count} acknowledged writes, 0 lost ({unknown} of unknown outcome); {reads_while_down} reads while it was down and {} otherwise, {failed} failed, longest pause {} ms; node {leader} has caught up",
         reads.while_up.load(Ordering::SeqCst),
         reads.longest_gap_ms.load(Ordering::SeqCst),
     ))
 }
 
-/// The answers to one writer.
-struct Written {
+/// The results of one writer: its acknowledged writes, and the number of writes whose outcome is unknown.
+struct WriterResult {
     acknowledged: Vec<(String, u64)>,
     unknown: u64,
 }
 
-/// A value that names its own place.
+/// Returns a value that contains its own path, so that it can be checked later.
 fn value_of(path: &str, number: u64) -> Vec<u8> {
     format!("{path}#{number}").into_bytes()
 }
 
-async fn write_on(operator: Client, writer: u64, stop: Arc<AtomicBool>) -> Result<Written, Error> {
-    let mut written = Written {
+async fn write_until_stopped(operator: Client, writer: u64, stop: Arc<AtomicBool>) -> Result<WriterResult, Error> {
+    let mut written = WriterResult {
         acknowledged: Vec::new(),
         unknown: 0,
     };
@@ -130,7 +130,7 @@ async fn write_on(operator: Client, writer: u64, stop: Arc<AtomicBool>) -> Resul
     Ok(written)
 }
 
-async fn read_on(agent: Client, stop: Arc<AtomicBool>, down: Arc<AtomicBool>, reads: Arc<Reads>) {
+async fn read_until_stopped(agent: Client, stop: Arc<AtomicBool>, down: Arc<AtomicBool>, reads: Arc<ReadStats>) {
     let mut last = Instant::now();
     while !stop.load(Ordering::SeqCst) {
         let while_down = down.load(Ordering::SeqCst);
@@ -149,15 +149,15 @@ async fn read_on(agent: Client, stop: Arc<AtomicBool>, down: Arc<AtomicBool>, re
 }
 
 /// Waits until the restarted node has applied what the others had applied by now.
-async fn caught_up(operator: &Client, node: u16) -> Result<(), Error> {
+async fn wait_for_catch_up(operator: &Client, node: u16) -> Result<(), Error> {
     let deadline = Instant::now() + CATCH_UP_WITHIN;
     let mut target = 0;
     loop {
         let mut applied = None;
-        for (one, answer) in operator.status().await {
+        for (index, answer) in operator.status().await {
             match answer {
-                Ok(status) if one == node && status.state == "serving" => applied = Some(status.applied),
-                Ok(status) if target == 0 || one != node => target = target.max(status.applied),
+                Ok(status) if index == node && status.state == "serving" => applied = Some(status.applied),
+                Ok(status) if target == 0 || index != node => target = target.max(status.applied),
                 _ => {}
             }
         }
@@ -173,7 +173,7 @@ async fn caught_up(operator: &Client, node: u16) -> Result<(), Error> {
 }
 
 /// Reads every acknowledged write back; returns how many have another value.
-async fn check(agent: &Client, acknowledged: Vec<(String, u64)>) -> Result<usize, Error> {
+async fn count_lost_writes(agent: &Client, acknowledged: Vec<(String, u64)>) -> Result<usize, Error> {
     let mut waiting = acknowledged.into_iter();
     let mut reading = JoinSet::new();
     let mut lost = 0;

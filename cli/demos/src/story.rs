@@ -1,4 +1,4 @@
-//! The steps, in order.
+//! The steps of the main demo, in order.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use super::leaks::{self, LeakSearchInput};
 use super::stage::{Stage, ensure, expect_code};
 use super::storm;
 
-/// Where the secret of the story lies.
+/// The path of the demo's secret.
 const SECRET: &str = "prod/stripe/key";
 
-/// The policies of the story.
+/// The policies of the demo.
 const POLICIES: &str = r#"@id("operators-manage")
 permit(
   principal in Group::"operators",
@@ -36,10 +36,10 @@ permit(principal in Group::"billing", action == Action::"read", resource in Fold
 forbid(principal in Group::"contractors", action, resource in Folder::"prod");
 "#;
 
-/// The line of `POLICIES` on which the last policy begins: what a refusal must name.
-const FORBID_PLACE: &str = "policies/demo.cedar:11";
+/// The line of `POLICIES` on which the last policy begins, which a denial must name.
+const FORBID_LOCATION: &str = "policies/demo.cedar:11";
 
-/// The steps that are planned.
+/// The titles of the planned steps.
 const TITLES: [&str; 9] = [
     "three nodes, three tokens",
     "a policy and two agents",
@@ -52,29 +52,29 @@ const TITLES: [&str; 9] = [
     "nobody ever held it",
 ];
 
-/// Everything that steps share.
+/// The state that all steps share.
 pub(crate) struct World {
     pub(crate) stage: Stage,
     pub(crate) cluster: Cluster,
-    /// The user's side: configuration, identities, policies.
+    /// The directory with the user's files: configuration, identities and policies.
     pub(crate) user: PathBuf,
     /// The value of the secret.
     pub(crate) value: Zeroizing<String>,
-    /// What the demo knows of the secret, and what was dumped.
-    pub(crate) known: LeakSearchInput,
+    /// The key material and the dumps that are collected for the leak search.
+    pub(crate) evidence: LeakSearchInput,
 }
 
-/// Plays the story; exit code 0 only if every step held.
+/// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
     let temporary = match keep {
         Some(_) => None,
         None => Some(tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?),
     };
-    let kept = keep
+    let kept_directory = keep
         .map(|folder| std::path::absolute(folder).map_err(|error| file(folder, &error)))
         .transpose()?;
-    let root = match (&kept, &temporary) {
-        (Some(kept), _) => kept.clone(),
+    let root = match (&kept_directory, &temporary) {
+        (Some(kept_directory), _) => kept_directory.clone(),
         (None, Some(temporary)) => temporary.path().to_path_buf(),
         (None, None) => return Err(local("no folder to work in")),
     };
@@ -84,7 +84,7 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
 
     let [first, ..] = TITLES;
     let since = stage.begin(first)?;
-    let cluster = match raise(&stage, &root.join("cluster"), &user).await {
+    let cluster = match start_cluster(&stage, &root.join("cluster"), &user).await {
         Ok((cluster, proof)) => {
             stage.held(first, since, proof)?;
             cluster
@@ -101,34 +101,34 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
         cluster,
         user,
         value,
-        known: LeakSearchInput::default(),
+        evidence: LeakSearchInput::default(),
     };
     for (number, title) in TITLES.iter().enumerate().skip(1) {
         let since = world.stage.begin(title)?;
-        let played = match number {
+        let result = match number {
             1 => policies(&world).await,
             2 => put(&world).await,
             3 => read(&world).await,
-            4 => refused(&world).await,
+            4 => read_denied(&world).await,
             5 => storm::play(&mut world).await,
             6 => leaks::dump(&mut world).await,
             7 => audit(&world).await,
             _ => leaks::search(&mut world).await,
         };
-        if !world.stage.ended(title, since, played)? {
+        if !world.stage.ended(title, since, result)? {
             break;
         }
     }
-    let held = world.stage.finish(TITLES.len())?;
+    let succeeded = world.stage.finish(TITLES.len())?;
     world.cluster.stop_all().await?;
-    if let Some(kept) = kept {
-        symbolon_cli_common::output::say(&format!("everything is in {}", kept.display()));
+    if let Some(kept_directory) = kept_directory {
+        symbolon_cli_common::output::say(&format!("everything is in {}", kept_directory.display()));
     }
-    Ok(if held { DONE } else { Exit::Failure as u8 })
+    Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-/// Step 1.
-async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, String), Error> {
+/// Runs step 1: creates and starts the cluster. Returns it with the step's proof.
+async fn start_cluster(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, String), Error> {
     stage.tell("Each node makes its keys in a PKCS#11 token of its own; operators and tokens sign the roster.")?;
     let mut cluster = Cluster::create(folder, Spec::default()).await?;
     let root = format!("{}/", folder.display());
@@ -144,7 +144,7 @@ async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, St
         };
         write_context(&user.join("config.toml"), name, cluster.endpoint(), &identity)?;
     }
-    stage.must(&["status"], None).await?;
+    stage.run_checked(&["status"], None).await?;
     let operator = cluster.operator().await?;
     let mut tokens = Vec::new();
     for (node, answer) in operator.status().await {
@@ -174,17 +174,17 @@ async fn raise(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, St
     ))
 }
 
-/// Step 2.
+/// Runs step 2: applies the policies, and registers two agents.
 async fn policies(world: &World) -> Result<String, Error> {
     let path = world.user.join("policies/demo.cedar");
     fs::write(&path, POLICIES).map_err(|error| file(&path, &error))?;
     let stage = &world.stage;
     stage.tell(POLICIES.trim_end())?;
-    stage.must(&["policy", "apply", "policies"], None).await?;
+    stage.run_checked(&["policy", "apply", "policies"], None).await?;
     for (name, group) in [("billing-bot", "billing"), ("contractor-bot", "contractors")] {
         let (id, out) = (format!("spiffe://local/agent/{name}"), format!("{name}.identity"));
         stage
-            .must(&["identity", "new", &id, "--out", &out, "--field", "principal"], None)
+            .run_checked(&["identity", "new", &id, "--out", &out, "--field", "principal"], None)
             .await?;
         let public = format!("{out}.pub");
         let register = [
@@ -200,24 +200,24 @@ async fn policies(world: &World) -> Result<String, Error> {
             "--expires",
             "1d",
         ];
-        stage.must(&register, None).await?;
+        stage.run_checked(&register, None).await?;
     }
     Ok("signed by the operator, checked and applied by every node alike".to_owned())
 }
 
-/// Step 3.
+/// Runs step 3: stores the secret.
 async fn put(world: &World) -> Result<String, Error> {
     world
         .stage
         .tell("Encrypted, broken into three fragments and sealed to three nodes before it leaves this process.")?;
     world
         .stage
-        .must(&["put", SECRET, "-", "--wait", "full"], Some(world.value.as_bytes()))
+        .run_checked(&["put", SECRET, "-", "--wait", "full"], Some(world.value.as_bytes()))
         .await?;
     Ok("committed by a quorum; all three nodes have opened and checked their fragment".to_owned())
 }
 
-/// Step 4.
+/// Runs step 4: the allowed agent reads the secret.
 async fn read(world: &World) -> Result<String, Error> {
     let arguments = [
         "--context",
@@ -228,44 +228,44 @@ async fn read(world: &World) -> Result<String, Error> {
         "nightly invoices",
     ];
     world.stage.show_command(&format!("symbolon {}", arguments.join(" ")))?;
-    let shown = world.stage.quietly(&arguments, None).await?;
-    expect_code(&shown, 0, &arguments)?;
-    ensure(shown.stdout == *world.value, "another value came back than was put")?;
+    let output = world.stage.run_quietly(&arguments, None).await?;
+    expect_code(&output, 0, &arguments)?;
+    ensure(output.stdout == *world.value, "another value came back than was put")?;
     world.stage.tell(&format!(
         "  ({} bytes, equal to what was put; not shown here)",
-        shown.stdout.len()
+        output.stdout.len()
     ))?;
     Ok("two of three nodes released a fragment each; the key commitment held".to_owned())
 }
 
-/// Step 5.
-async fn refused(world: &World) -> Result<String, Error> {
+/// Runs step 5: the other agent is denied.
+async fn read_denied(world: &World) -> Result<String, Error> {
     let arguments = ["--context", "contractor-bot", "get", SECRET];
-    let shown = world.stage.symbolon(&arguments, None).await?;
-    expect_code(&shown, Exit::Denied as i32, &arguments)?;
-    ensure(shown.stdout.is_empty(), "something was written to stdout")?;
+    let output = world.stage.symbolon(&arguments, None).await?;
+    expect_code(&output, Exit::Denied as i32, &arguments)?;
+    ensure(output.stdout.is_empty(), "something was written to stdout")?;
     ensure(
-        shown.stderr.contains(FORBID_PLACE),
-        format!("the refusal does not name {FORBID_PLACE}"),
+        output.stderr.contains(FORBID_LOCATION),
+        format!("the refusal does not name {FORBID_LOCATION}"),
     )?;
-    Ok(format!("exit code 4; the refusal names {FORBID_PLACE}"))
+    Ok(format!("exit code 4; the refusal names {FORBID_LOCATION}"))
 }
 
-/// Step 8.
+/// Runs step 8: verifies the audit logs.
 async fn audit(world: &World) -> Result<String, Error> {
     let stage = &world.stage;
-    stage.must(&["audit", "tail", "--limit", "4"], None).await?;
-    stage.must(&["audit", "verify"], None).await?;
+    stage.run_checked(&["audit", "tail", "--limit", "4"], None).await?;
+    stage.run_checked(&["audit", "verify"], None).await?;
     // A check that cannot fail proves nothing, so check a copy with one flipped bit, too.
     stage
-        .must(&["audit", "export", "--node", "1", "--to", "audit-1"], None)
+        .run_checked(&["audit", "export", "--node", "1", "--to", "audit-1"], None)
         .await?;
-    stage.must(&["audit", "verify", "--dir", "audit-1"], None).await?;
+    stage.run_checked(&["audit", "verify", "--dir", "audit-1"], None).await?;
     let flipped = leaks::flip_one_bit(&world.user.join("audit-1"))?;
     stage.tell(&format!("One bit of {} is flipped:", flipped.display()))?;
     let arguments = ["audit", "verify", "--dir", "audit-1"];
-    let shown = stage.symbolon(&arguments, None).await?;
-    expect_code(&shown, Exit::VerificationFailed as i32, &arguments)?;
+    let output = stage.symbolon(&arguments, None).await?;
+    expect_code(&output, Exit::VerificationFailed as i32, &arguments)?;
     Ok("every leaf, checkpoint and boot of three logs verifies; a flipped bit does not".to_owned())
 }
 
@@ -279,7 +279,7 @@ pub(crate) async fn client(world: &World, name: &str) -> Result<Client, Error> {
     Client::connect(endpoint, None, Arc::new(Identity::load(&path)?), Options::default()).await
 }
 
-/// Where the secret of the story lies.
+/// Returns the path of the demo's secret.
 pub(crate) fn secret() -> &'static str {
     SECRET
 }
@@ -300,6 +300,6 @@ mod tests {
             .policies()
             .find(|policy| &*policy.id == "contractors-never")
             .unwrap();
-        assert_eq!(format!("{}:{}", forbid.file, forbid.line), FORBID_PLACE);
+        assert_eq!(format!("{}:{}", forbid.file, forbid.line), FORBID_LOCATION);
     }
 }

@@ -16,10 +16,10 @@ use crate::create::TRUST_DOMAIN;
 /// Why an agent could not be registered.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The library's reason: a file, or the cluster's refusal.
+    /// An error of the client library: a file could not be written, or the cluster rejected the request.
     #[error(transparent)]
     Client(#[from] symbolon_client::Error),
-    /// Its name is not a SPIFFE ID.
+    /// The agent's name is not a valid SPIFFE ID.
     #[error("the agent's name: {0}")]
     Name(#[from] BadPath),
     /// The clock of this machine is before 1970.
@@ -27,10 +27,10 @@ pub enum AgentError {
     Clock,
 }
 
-/// What to register.
+/// The name, groups and lifetime of an agent to register.
 #[derive(Debug, Clone, Copy)]
 pub struct AgentSpec<'a> {
-    /// Becomes `spiffe://local/agent/NAME` and `people/NAME.identity`.
+    /// The short name, which is used in `spiffe://local/agent/NAME` and `people/NAME.identity`.
     pub name: &'a str,
     /// Groups, as policies name them.
     pub groups: &'a [&'a str],
@@ -39,7 +39,7 @@ pub struct AgentSpec<'a> {
 }
 
 impl<'a> AgentSpec<'a> {
-    /// An agent that is registered for one day.
+    /// Describes an agent that is registered for one day.
     pub fn new(name: &'a str, groups: &'a [&'a str]) -> Self {
         Self {
             name,
@@ -48,7 +48,7 @@ impl<'a> AgentSpec<'a> {
         }
     }
 
-    /// Its SPIFFE ID.
+    /// Returns the agent's SPIFFE ID.
     pub fn spiffe_id(&self) -> String {
         format!("{TRUST_DOMAIN}/agent/{}", self.name)
     }
@@ -69,7 +69,7 @@ impl Cluster {
         .await
     }
 
-    /// The same for a person, who is their own owner.
+    /// Creates and registers a person, like [`Cluster::agent`]. A person is their own owner.
     ///
     /// # Errors
     /// As [`Cluster::agent`].
@@ -90,8 +90,8 @@ impl Cluster {
         identity
             .save(&file, Overwrite::Never)
             .map_err(symbolon_client::Error::from)?;
-        let ends = SystemTime::now() + spec.lives;
-        let expires = ends.duration_since(UNIX_EPOCH).map_err(|_| AgentError::Clock)?;
+        let expiry = SystemTime::now() + spec.lives;
+        let expires = expiry.duration_since(UNIX_EPOCH).map_err(|_| AgentError::Clock)?;
         let command = v1::RegisterPrincipal {
             id: Bytes::copy_from_slice(identity.principal().bytes()),
             tenant: Bytes::copy_from_slice(operator.roster().first_tenant.bytes()),

@@ -1,9 +1,9 @@
-//! Finds the programs.
+//! Locates the `symbolon` and `symbolon-node` executables.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// Environment variable with the folder that holds both programs; it is searched first.
+/// The environment variable that names the directory with both programs. That directory is searched first.
 pub const FOLDER_VARIABLE: &str = "SYMBOLON_BIN";
 
 /// A program was not found.
@@ -13,16 +13,16 @@ pub const FOLDER_VARIABLE: &str = "SYMBOLON_BIN";
     looked_in.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ")
 )]
 pub struct NotFound {
-    /// Its name.
+    /// The program's name.
     pub name: &'static str,
-    /// The folders that were searched.
+    /// The directories that were searched.
     pub looked_in: Vec<PathBuf>,
 }
 
 /// The two programs that a cluster runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binaries {
-    /// The member daemon, `symbolon-node`.
+    /// The node daemon, `symbolon-node`.
     pub node: PathBuf,
     /// The command, `symbolon`.
     pub cli: PathBuf,
@@ -42,7 +42,7 @@ impl Binaries {
         })
     }
 
-    /// The member daemon with lies compiled in, where `make sabotaged` puts it.
+    /// Finds the build of the node daemon that can misbehave on purpose, where `make sabotaged` puts it.
     ///
     /// # Errors
     /// [`NotFound`].
@@ -55,18 +55,18 @@ impl Binaries {
 
 fn folders() -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = env::var_os(FOLDER_VARIABLE).map(PathBuf::from).into_iter().collect();
-    let beside = env::current_exe()
+    let own_directory = env::current_exe()
         .ok()
         .and_then(|exe| exe.parent().map(Path::to_path_buf));
     // A test runs from `deps/` of the build folder, but finished programs are in the target folder of the checkout.
     let target = env::var_os("CARGO_MANIFEST_DIR").and_then(|package| target_directory(Path::new(&package)));
-    let profile = beside
+    let profile = own_directory
         .as_deref()
         .filter(|folder| folder.ends_with("deps"))
         .and_then(Path::parent);
     let profile = profile.and_then(Path::file_name).map(PathBuf::from);
     let in_target = target.zip(profile).map(|(target, profile)| target.join(profile));
-    folders.extend(beside);
+    folders.extend(own_directory);
     folders.extend(in_target);
     folders.extend(env::var_os("PATH").iter().flat_map(env::split_paths));
     folders

@@ -1,4 +1,4 @@
-//! A cluster: its processes, and how to reach it.
+//! Controls the processes of a local cluster, and connects to it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,17 +21,17 @@ use crate::http::{self, Answer, HttpError};
 use crate::leak::{Needles, Report, scan_process};
 use crate::limits::POLL;
 use crate::paths::Paths;
-use crate::process::{Process, ProcessError, last_lines, left_behind};
-use crate::relay::{OneWay, Relays, Stand};
+use crate::process::{Process, ProcessError, last_lines, running_node_pid};
+use crate::relay::{OneWay, Relays, RelayedNode};
 use crate::token::SOFTHSM_VARIABLE;
 
-/// Why a folder cannot be opened as a cluster.
+/// The reason why a directory cannot be opened as a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A program is missing.
     #[error(transparent)]
     NotFound(#[from] NotFound),
-    /// Its description cannot be read.
+    /// The cluster's description cannot be read.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
@@ -39,20 +39,20 @@ pub enum OpenError {
         /// The system's reason.
         source: io::Error,
     },
-    /// Its description is invalid.
+    /// The cluster's description is invalid.
     #[error("{} is not the description of a cluster: {source}", path.display())]
     Description {
         /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The parser's error.
         source: toml::de::Error,
     },
-    /// One of its nodes is still running.
+    /// One of the cluster's nodes is still running.
     #[error("node {node} of this cluster runs already, as process {pid}")]
     LeftBehind {
         /// The node.
         node: u16,
-        /// Its process.
+        /// The id of the node's process.
         pid: u32,
     },
 }
@@ -63,13 +63,13 @@ pub enum ClusterError {
     /// A program is missing.
     #[error(transparent)]
     NotFound(#[from] NotFound),
-    /// A node for it could not be made.
+    /// A new node could not be created.
     #[error(transparent)]
     Create(#[from] Box<CreateError>),
     /// There is no such node.
     #[error("there is no node {node}")]
     NoSuchNode {
-        /// Its index.
+        /// The node's index.
         node: u16,
     },
     /// A node's process failed, or could not be controlled.
@@ -81,7 +81,7 @@ pub enum ClusterError {
     /// A node's core dump failed.
     #[error(transparent)]
     Dump(#[from] DumpError),
-    /// A node ended before it was ready.
+    /// A node exited before it was ready.
     #[error("node {node} ended ({status}); the end of its log:\n{log}")]
     Ended {
         /// The node.
@@ -98,33 +98,34 @@ pub enum ClusterError {
         node: u16,
         /// How long the caller waited.
         within: Duration,
-        /// Its last answer.
+        /// The node's last response, or the last error.
         last: String,
         /// The last lines of its log.
         log: String,
     },
-    /// A file or folder could not be used.
+    /// A file or directory could not be used.
     #[error("{}: {source}", path.display())]
     File {
-        /// Its path.
+        /// The path of the file or directory.
         path: PathBuf,
         /// The system's reason.
         source: io::Error,
     },
-    /// The library could not connect, or was refused.
+    /// The client library could not connect, or its request was rejected.
     #[error(transparent)]
     Client(#[from] symbolon_client::Error),
     /// A relay in front of a node failed.
     #[error("the relays between the regions: {0}")]
     Relay(io::Error),
-    /// No node says who leads.
+    /// No node reports a leader.
     #[error("no node names a leader")]
     NoLeader,
 }
 
-/// Environment variable that names the lie of a node that was built to lie.
+/// The environment variable that selects how a node of the sabotaged build misbehaves.
 const SABOTAGE_VARIABLE: &str = "SYMBOLON_SABOTAGE";
-/// Environment variable that makes a node that was built to lie act as the next build instead (`testing/sabotage/src/next.rs`).
+/// The environment variable that makes a node of the sabotaged build act as the next build instead
+/// (`testing/sabotage/src/next.rs`).
 const NEXT_BUILD_VARIABLE: &str = "SYMBOLON_NEXT_BUILD";
 
 /// A local cluster. Its processes are killed when it is dropped.
@@ -170,7 +171,7 @@ impl Cluster {
             Err(source) => return Err(OpenError::Description { path, source }),
         };
         for node in &description.nodes {
-            if let Some(pid) = left_behind(&paths.pid(node.index)) {
+            if let Some(pid) = running_node_pid(&paths.pid(node.index)) {
                 return Err(OpenError::LeftBehind { node: node.index, pid });
             }
         }
@@ -183,18 +184,19 @@ impl Cluster {
         })
     }
 
-    /// Makes a node for a running cluster to take in, and starts it. Returns its entry, for `symbolon node replace`.
+    /// Creates and starts a node that can join the running cluster. Returns the path of its roster entry, for
+    /// `symbolon node replace`.
     ///
     /// # Errors
     /// [`CreateError`], [`ClusterError`].
     pub async fn newcomer(&mut self, node: u16, region: &str) -> Result<PathBuf, ClusterError> {
-        let made = create::newcomer(&self.paths, &self.description, (node, region), &self.binaries).await;
-        self.description.nodes.push(made.map_err(Box::new)?);
+        let created = create::newcomer(&self.paths, &self.description, (node, region), &self.binaries).await;
+        self.description.nodes.push(created.map_err(Box::new)?);
         self.start(node)?;
         Ok(self.paths.entry(node))
     }
 
-    /// A node burns down: its process ends, and its disk and token are gone.
+    /// Destroys a node: kills its process, and deletes its data and its token.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -203,11 +205,11 @@ impl Cluster {
         for path in [self.paths.data(node), self.paths.token(node)] {
             fs::remove_dir_all(&path).map_err(|source| ClusterError::File { path, source })?;
         }
-        self.description.nodes.retain(|one| one.index != node);
+        self.description.nodes.retain(|entry| entry.index != node);
         Ok(())
     }
 
-    /// A stopped node moves: its configuration and the cluster's address name another port.
+    /// Moves a stopped node to another port, and updates its configuration and the cluster's address.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -217,15 +219,15 @@ impl Cluster {
             path: path.clone(),
             source,
         };
-        let free = crate::create::free(UdpSocket::bind).and_then(|socket| socket.local_addr());
-        let (free, config) = (free.map_err(file)?, fs::read_to_string(&path).map_err(file)?);
+        let address = crate::create::free(UdpSocket::bind).and_then(|socket| socket.local_addr());
+        let (address, config) = (address.map_err(file)?, fs::read_to_string(&path).map_err(file)?);
         let mut nodes = self.description.nodes.iter_mut();
-        let made = nodes
-            .find(|made| made.index == node)
+        let entry = nodes
+            .find(|entry| entry.index == node)
             .ok_or(ClusterError::NoSuchNode { node })?;
         let (old, new) = (
-            std::mem::replace(&mut made.ports.quic, free).to_string(),
-            free.to_string(),
+            std::mem::replace(&mut entry.ports.quic, address).to_string(),
+            address.to_string(),
         );
         let endpoint = &mut self.description.endpoint;
         // A node that has joined later is not in the address yet.
@@ -236,42 +238,42 @@ impl Cluster {
         fs::write(&path, config.replace(&old, &new)).map_err(file)
     }
 
-    /// Where its files are.
+    /// Returns the paths of the cluster's files.
     pub fn paths(&self) -> &Paths {
         &self.paths
     }
 
-    /// The programs it runs.
+    /// Returns the programs that the cluster runs.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
-    /// Node indices, ascending.
+    /// Returns the node indices, in ascending order.
     pub fn nodes(&self) -> Vec<u16> {
         self.description.nodes.iter().map(|node| node.index).collect()
     }
 
-    /// Names of the operators: [`Paths::identity`] gives their files.
+    /// Returns the names of the operators. [`Paths::identity`] gives their files.
     pub fn operators(&self) -> &[String] {
         &self.description.operators
     }
 
-    /// `symbolon://…?genesis=…`.
+    /// Returns the cluster's address, `symbolon://…?genesis=…`.
     pub fn endpoint(&self) -> &str {
         &self.description.endpoint
     }
 
-    /// The commands that created it; empty after [`Cluster::open`].
+    /// Returns the commands that created the cluster. The list is empty after [`Cluster::open`].
     pub fn ceremony(&self) -> &[Ran] {
         &self.ceremony
     }
 
     fn node(&self, node: u16) -> Result<&NodeDescription, ClusterError> {
-        let found = self.description.nodes.iter().find(|one| one.index == node);
+        let found = self.description.nodes.iter().find(|entry| entry.index == node);
         found.ok_or(ClusterError::NoSuchNode { node })
     }
 
-    /// A node's HTTP port: health and metrics.
+    /// Returns the address of a node's HTTP port, which serves health and metrics.
     ///
     /// # Errors
     /// [`ClusterError::NoSuchNode`].
@@ -285,16 +287,16 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Relay`]: a port is taken, or the cluster was created without relays.
     pub fn relay(&self, regions: &[&str], clients: &str, one_way: OneWay) -> Result<Relays, ClusterError> {
-        let stand = |node: &NodeDescription| {
-            Some(Stand {
+        let relayed_node = |node: &NodeDescription| {
+            Some(RelayedNode {
                 reached_at: node.ports.relay?,
                 listens_at: node.ports.quic,
                 region: region(node.index, regions),
             })
         };
-        let stands: Option<Vec<Stand>> = self.description.nodes.iter().map(stand).collect();
-        let stands = stands.ok_or_else(|| io::Error::other("the cluster was made without relays"));
-        let started = stands.and_then(|stands| Relays::start(stands, clients, one_way));
+        let relayed_nodes: Option<Vec<RelayedNode>> = self.description.nodes.iter().map(relayed_node).collect();
+        let relayed_nodes = relayed_nodes.ok_or_else(|| io::Error::other("the cluster was made without relays"));
+        let started = relayed_nodes.and_then(|relayed_nodes| Relays::start(relayed_nodes, clients, one_way));
         started.map_err(ClusterError::Relay)
     }
 
@@ -320,7 +322,8 @@ impl Cluster {
         self.start_program(node, &program, Vec::new())
     }
 
-    /// Starts one node that tells a lie (see `node/core/src/sabotage.rs`), without waiting for it.
+    /// Starts one node that misbehaves in the way that `lie` names (see `node/core/src/sabotage.rs`), without waiting
+    /// for it.
     ///
     /// # Errors
     /// [`ClusterError::NotFound`] if no such program was built; those of [`Cluster::start`].
@@ -381,7 +384,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a node's process runs.
+    /// Returns whether a node's process is running.
     ///
     /// # Errors
     /// [`ProcessError::Wait`].
@@ -392,7 +395,7 @@ impl Cluster {
         }
     }
 
-    /// The exit status of a node's process, if it ended by itself.
+    /// Returns the exit status of a node's process, if it has exited on its own.
     ///
     /// # Errors
     /// [`ProcessError::Wait`].
@@ -412,7 +415,7 @@ impl Cluster {
             .ok_or(ClusterError::Process(ProcessError::NotRunning { node }))
     }
 
-    /// A node's process id.
+    /// Returns a node's process id.
     ///
     /// # Errors
     /// [`ProcessError::NotRunning`].
@@ -420,7 +423,7 @@ impl Cluster {
         self.process(node).map(|process| process.pid())
     }
 
-    /// Sends SIGTERM to a node and waits until it has ended.
+    /// Sends SIGTERM to a node and waits until it has exited.
     ///
     /// # Errors
     /// [`ProcessError::Stubborn`] if it had to be killed.
@@ -433,17 +436,17 @@ impl Cluster {
     /// # Errors
     /// The first error, after trying to stop all nodes.
     pub async fn stop_all(&mut self) -> Result<(), ClusterError> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         for (_, process) in std::mem::take(&mut self.processes) {
             let stopped = process.stop().await;
-            if let (Ok(()), Err(error)) = (&first, stopped) {
-                first = Err(error.into());
+            if let (Ok(()), Err(error)) = (&result, stopped) {
+                result = Err(error.into());
             }
         }
-        first
+        result
     }
 
-    /// Sends SIGKILL to a node and waits until it has ended.
+    /// Sends SIGKILL to a node and waits until it has exited.
     ///
     /// # Errors
     /// [`ProcessError`].
@@ -451,7 +454,7 @@ impl Cluster {
         Ok(self.take(node)?.kill()?)
     }
 
-    /// Suspends a node with SIGSTOP: it neither answers nor ends.
+    /// Suspends a node with SIGSTOP, so that it neither responds nor exits.
     ///
     /// # Errors
     /// [`ProcessError`].
@@ -475,7 +478,7 @@ impl Cluster {
         Ok(http::get(self.http_address(node)?, path).await?)
     }
 
-    /// Whether a node says that it is ready.
+    /// Returns whether a node reports that it is ready.
     ///
     /// # Errors
     /// [`HttpError`], while it does not listen.
@@ -547,7 +550,7 @@ impl Cluster {
         self.client(self.identity(first)?, Options::default()).await
     }
 
-    /// The node that most nodes name as leader.
+    /// Returns the node that most nodes name as leader.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`].
@@ -579,9 +582,9 @@ impl Cluster {
         Ok(dump::core_dump(self.pid(node)?, &folder.join(format!("node-{node}"))).await?)
     }
 
-    /// What to scan for leaks, and what to leave out of that: everything on the nodes' media and in their logs, except
-    /// the PINs (they belong there), the clients' identities, and core dumps, which are searched one by one because
-    /// each node may hold its own fragment.
+    /// Returns the paths to scan for leaks, and the paths to exclude. The scan covers the nodes' media and logs. It
+    /// excludes the PIN files (where PINs belong), the clients' identities, and the core dumps, which are searched one
+    /// by one because each node may hold its own fragment.
     pub fn scanned(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let except = [self.paths.pins(), self.paths.people(), self.paths.cores()];
         (vec![self.paths.root().to_path_buf()], except.to_vec())
@@ -600,7 +603,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The PINs of all tokens, for the leak scan. Empty for software roots.
+    /// Returns the PINs of all tokens as needles for the leak scan. Software tokens have none.
     ///
     /// # Errors
     /// [`ClusterError::File`].
@@ -619,7 +622,7 @@ impl Cluster {
         self.nodes().into_iter().map(read).collect()
     }
 
-    /// The folder of this cluster.
+    /// Returns the cluster's directory.
     pub fn root(&self) -> &Path {
         self.paths.root()
     }

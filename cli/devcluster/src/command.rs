@@ -1,4 +1,4 @@
-//! Runs one step of the ceremony: a program, to its end.
+//! Runs one step of the ceremony: starts a program and waits until it exits.
 
 use std::ffi::OsStr;
 use std::io;
@@ -12,7 +12,7 @@ use crate::limits::STEP_WITHIN;
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// It could not be started.
+    /// The program could not be started.
     #[error("{} could not be started: {source}", program.display())]
     Start {
         /// The program.
@@ -20,34 +20,34 @@ pub enum CommandError {
         /// The system's reason.
         source: io::Error,
     },
-    /// It did not end in time.
+    /// The program did not exit in time.
     #[error("{shown} did not end within {} s", STEP_WITHIN.as_secs())]
     Late {
         /// The command line.
         shown: String,
     },
-    /// It ended with a failure.
+    /// The program exited with a failure.
     #[error("{shown} failed ({status}):\n{stderr}")]
     Failed {
         /// The command line.
         shown: String,
-        /// How it ended.
+        /// The exit status.
         status: std::process::ExitStatus,
-        /// Its error output.
+        /// The program's standard error.
         stderr: String,
     },
 }
 
-/// A step that succeeded.
+/// The command line and the output of a step that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ran {
     /// The command line as a person would type it.
     pub shown: String,
-    /// What it printed.
+    /// The program's standard output.
     pub stdout: String,
 }
 
-/// One program to run.
+/// A builder for the command of one ceremony step.
 pub(crate) struct Step<'a> {
     program: &'a Path,
     args: Vec<&'a OsStr>,
@@ -70,7 +70,7 @@ impl<'a> Step<'a> {
         self
     }
 
-    /// An argument that is never shown.
+    /// Adds an argument that is never shown.
     pub(crate) fn secret(mut self, arg: &'a str) -> Self {
         self.secret_args.push(arg);
         self
@@ -107,12 +107,12 @@ impl<'a> Step<'a> {
             }
         }
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        let started = |source| CommandError::Start {
+        let start_error = |source| CommandError::Start {
             program: self.program.to_path_buf(),
             source,
         };
         let output = match timeout(STEP_WITHIN, command.output()).await {
-            Ok(output) => output.map_err(started)?,
+            Ok(output) => output.map_err(start_error)?,
             Err(_) => return Err(CommandError::Late { shown }),
         };
         if !output.status.success() {

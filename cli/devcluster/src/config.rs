@@ -12,12 +12,12 @@ use crate::token;
 /// A node's ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Ports {
-    /// QUIC.
+    /// The address on which the node listens for QUIC.
     pub(crate) quic: SocketAddr,
     /// The address of its relay, at which others reach the node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) relay: Option<SocketAddr>,
-    /// Health and metrics.
+    /// The address on which the node serves health and metrics.
     pub(crate) http: SocketAddr,
 }
 
@@ -69,7 +69,7 @@ struct Log {
     level: &'static str,
 }
 
-/// The region of a node.
+/// Returns the region of a node. The given regions are assigned in turn, and without any, each node has its own.
 pub(crate) fn region(node: u16, regions: &[&str]) -> String {
     let mut round = regions.iter().cycle();
     let found = round.nth(usize::from(node).saturating_sub(1));
@@ -113,7 +113,7 @@ impl NodeConfig {
         })
     }
 
-    /// The same for a node that a running cluster takes in.
+    /// Adapts the configuration for a node that joins a running cluster.
     pub(crate) fn joining(self, cluster: &str, region: &str) -> Self {
         Self {
             genesis: None,

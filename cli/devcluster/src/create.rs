@@ -16,13 +16,13 @@ use crate::token::{self, SOFTHSM_VARIABLE, TokenError};
 /// The trust domain of the names in a local cluster.
 pub(crate) const TRUST_DOMAIN: &str = "spiffe://local";
 
-/// What kind of root of trust the nodes have.
+/// The kind of HSM token that the nodes use as their root of trust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TokenKind {
     /// One SoftHSM token for each node, behind PKCS#11.
     SoftHsm,
-    /// One folder of key files for each node.
+    /// One directory of key files for each node.
     Software,
 }
 
@@ -35,17 +35,19 @@ pub struct Spec {
     pub operators: u16,
     /// Signatures that a change of policies or identities needs: at most `operators`.
     pub signatures_needed: u16,
-    /// Their root of trust.
+    /// The kind of HSM token that the nodes use.
     pub token: TokenKind,
-    /// What opens a node's keys: `"token"`, or `"quorum"`, which takes effect once the operators have made their keys.
+    /// How a node's keys are unsealed: `"token"`, or `"quorum"`, which takes effect once the operators have made their
+    /// keys.
     pub unseal: &'static str,
     /// The nodes' regions, assigned in turn; if empty, each node has its own.
     pub regions: &'static [&'static str],
-    /// The longest round trip between two nodes, ms, as the nodes' configuration states it.
+    /// The longest round trip between two nodes in milliseconds, as the nodes' configuration states it.
     pub round_trip_ms: u64,
     /// Whether others reach each node through a relay: [`crate::Cluster::relay`].
     pub relayed: bool,
-    /// When nodes release: `"durable"`, after the audit record is synced, or `"buffered"`, once it is written.
+    /// When nodes release a fragment: `"durable"`, after the audit record is synced, or `"buffered"`, once it is
+    /// written.
     pub audit: &'static str,
     /// Log level of the nodes.
     pub log_level: &'static str,
@@ -77,7 +79,7 @@ impl Default for Spec {
 /// Why a cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
-    /// The folder holds a cluster already.
+    /// The directory already holds a cluster.
     #[error("{} holds a cluster already", .0.display())]
     Exists(PathBuf),
     /// A program is missing.
@@ -102,7 +104,7 @@ pub enum CreateError {
     Config(#[from] toml::ser::Error),
 }
 
-/// What [`crate::Cluster::open`] needs to know.
+/// The content of `cluster.toml`, from which [`crate::Cluster::open`] reopens a cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Description {
     pub(crate) endpoint: String,
@@ -111,7 +113,7 @@ pub(crate) struct Description {
     pub(crate) nodes: Vec<NodeDescription>,
 }
 
-/// One node of a cluster.
+/// The index and the ports of one node.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct NodeDescription {
     pub(crate) index: u16,
@@ -128,8 +130,8 @@ pub(crate) async fn create(
         return Err(CreateError::Exists(paths.root().to_path_buf()));
     }
     make_folders(paths)?;
-    let nodes = allot(spec.nodes, spec.relayed)?;
-    let mut ran = Vec::new();
+    let nodes = allocate_ports(spec.nodes, spec.relayed)?;
+    let mut steps = Vec::new();
     for NodeDescription { index, ports } in &nodes {
         if spec.token == TokenKind::SoftHsm {
             token::initialise(paths, *index).await?;
@@ -141,7 +143,7 @@ pub(crate) async fn create(
             .arg("prepare")
             .arg("--config")
             .arg(&config);
-        ran.push(step.arg("--out").arg(&entry).run().await?);
+        steps.push(step.arg("--out").arg(&entry).run().await?);
     }
     let operators: Vec<String> = (1..=spec.operators).map(|number| format!("op-{number}")).collect();
     for operator in &operators {
@@ -152,9 +154,9 @@ pub(crate) async fn create(
             .arg(&name)
             .arg("--out")
             .arg(&file);
-        ran.push(step.run().await?);
+        steps.push(step.run().await?);
     }
-    ran.extend(genesis(paths, binaries, spec, &nodes, &operators).await?);
+    steps.extend(genesis(paths, binaries, spec, &nodes, &operators).await?);
     let check = Step::new(&binaries.cli)
         .arg("init")
         .arg("check")
@@ -163,7 +165,7 @@ pub(crate) async fn create(
     let genesis = paths.genesis();
     let checked = check.arg(&genesis).run().await?;
     let endpoint = checked.stdout.trim().to_owned();
-    ran.push(checked);
+    steps.push(checked);
     let description = Description {
         endpoint,
         token: spec.token,
@@ -171,10 +173,10 @@ pub(crate) async fn create(
         nodes,
     };
     write(&paths.description(), toml::to_string(&description)?.as_bytes())?;
-    Ok((description, ran))
+    Ok((description, steps))
 }
 
-/// Makes a node that a running cluster can take in: token, configuration, keys, and its entry.
+/// Prepares a node that can join a running cluster: its token, configuration, keys and roster entry.
 pub(crate) async fn newcomer(
     paths: &Paths,
     cluster: &Description,
@@ -185,8 +187,8 @@ pub(crate) async fn newcomer(
         token: cluster.token,
         ..Spec::default()
     };
-    let allotted = allot(1, false)?.pop();
-    let ports = allotted.map(|one| one.ports).ok_or_else(|| CreateError::Io {
+    let allotted = allocate_ports(1, false)?.pop();
+    let ports = allotted.map(|node| node.ports).ok_or_else(|| CreateError::Io {
         what: "a free port on 127.0.0.1".to_owned(),
         source: io::ErrorKind::AddrInUse.into(),
     })?;
@@ -209,7 +211,7 @@ async fn genesis(
     nodes: &[NodeDescription],
     operators: &[String],
 ) -> Result<Vec<Ran>, CommandError> {
-    let mut ran = Vec::new();
+    let mut steps = Vec::new();
     let genesis = paths.genesis();
     let publics: Vec<PathBuf> = operators
         .iter()
@@ -224,7 +226,7 @@ async fn genesis(
     for entry in &entries {
         step = step.arg("--node").arg(entry);
     }
-    ran.push(
+    steps.push(
         step.arg("--signatures")
             .arg(&needed)
             .arg("--out")
@@ -240,7 +242,7 @@ async fn genesis(
         .arg("hash");
     let checked = checked.run().await?;
     let hash = checked.stdout.trim().to_owned();
-    ran.push(checked);
+    steps.push(checked);
     for operator in operators {
         let identity = paths.identity(operator);
         let step = Step::new(&binaries.cli)
@@ -251,12 +253,12 @@ async fn genesis(
             .arg(&identity)
             .arg("--hash")
             .arg(&hash);
-        ran.push(step.run().await?);
+        steps.push(step.run().await?);
     }
     for node in nodes {
         let config = paths.config(node.index);
         let step = node_step(paths, binaries, node.index, spec.token);
-        ran.push(
+        steps.push(
             step.arg("sign-genesis")
                 .arg("--config")
                 .arg(&config)
@@ -265,10 +267,10 @@ async fn genesis(
                 .await?,
         );
     }
-    Ok(ran)
+    Ok(steps)
 }
 
-/// The public file that `operator new` and `identity new` write next to the identity.
+/// Returns the path of the public file that `operator new` and `identity new` write next to the identity.
 pub(crate) fn public(identity: &Path) -> PathBuf {
     let mut name = identity.as_os_str().to_owned();
     name.push(".pub");
@@ -306,17 +308,17 @@ fn write(path: &Path, content: &[u8]) -> Result<(), CreateError> {
 
 /// Ports that Linux assigns only if a program asks for them by number (`ip_local_port_range` begins at 32,768). So no
 /// client's socket takes a node's port while that node is down.
-const PORTS: std::ops::Range<u16> = 10_240..32_768;
+const PORT_RANGE: std::ops::Range<u16> = 10_240..32_768;
 /// Ports to try before giving up: most are free.
 const PORT_ATTEMPTS: usize = 100;
 
 /// Binds a random free port.
 pub(crate) fn free<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
-    let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", rand::random_range(PORTS))));
+    let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", rand::random_range(PORT_RANGE))));
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for attempt in attempts {
         match attempt {
-            Ok(held) => return Ok(held),
+            Ok(socket) => return Ok(socket),
             Err(error) => last = error,
         }
     }
@@ -325,19 +327,19 @@ pub(crate) fn free<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io
 
 /// Chooses free ports on the loopback. All are held until all are known, so that none is given twice. Another program
 /// may take one before the node starts; the node then reports that.
-fn allot(nodes: u16, relayed: bool) -> Result<Vec<NodeDescription>, CreateError> {
+fn allocate_ports(nodes: u16, relayed: bool) -> Result<Vec<NodeDescription>, CreateError> {
     let failed = |source| CreateError::Io {
         what: "a free port on 127.0.0.1".to_owned(),
         source,
     };
-    let held = (0..nodes)
+    let sockets = (0..nodes)
         .map(|_| {
             let relay = relayed.then(|| free(UdpSocket::bind)).transpose()?;
             Ok((free(UdpSocket::bind)?, free(TcpListener::bind)?, relay))
         })
         .collect::<io::Result<Vec<(UdpSocket, TcpListener, Option<UdpSocket>)>>>()
         .map_err(failed)?;
-    let ports = held.iter().map(|(quic, http, relay)| {
+    let ports = sockets.iter().map(|(quic, http, relay)| {
         Ok(Ports {
             quic: quic.local_addr()?,
             http: http.local_addr()?,
@@ -363,12 +365,12 @@ mod tests {
 
     #[test]
     fn no_port_is_given_twice() {
-        let nodes = allot(7, false).unwrap();
+        let nodes = allocate_ports(7, false).unwrap();
         let mut quic: Vec<u16> = nodes.iter().map(|node| node.ports.quic.port()).collect();
         quic.sort_unstable();
         quic.dedup();
         assert_eq!(quic.len(), 7);
-        assert!(quic.iter().all(|port| PORTS.contains(port)));
+        assert!(quic.iter().all(|port| PORT_RANGE.contains(port)));
         assert_eq!(
             nodes.iter().map(|node| node.index).collect::<Vec<_>>(),
             [1, 2, 3, 4, 5, 6, 7]

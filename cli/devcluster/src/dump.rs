@@ -1,4 +1,4 @@
-//! Core dumps of running processes, by `gcore` of gdb.
+//! Takes core dumps of running processes with gdb's `gcore`.
 
 use std::ffi::OsString;
 use std::io;
@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use crate::limits::STEP_WITHIN;
 
-/// Why there is no dump.
+/// An error in taking a core dump.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// gdb is not there.
+    /// gcore could not be started, usually because gdb is not installed.
     #[error("gcore could not be started: {source}; `apt-get install gdb`")]
     Start {
         /// The system's reason.

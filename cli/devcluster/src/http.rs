@@ -1,4 +1,5 @@
-//! Asks a node's HTTP port: health, readiness, metrics. One request, one short answer on the loopback, so no HTTP library.
+//! Queries a node's HTTP port for health, readiness and metrics. One request with one short response on the loopback
+//! needs no HTTP library.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::limits::{HTTP_BYTES_MAX, HTTP_WITHIN};
 
-/// Why there is no answer.
+/// The reason why an HTTP request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The connection failed, which it does until the node listens.
@@ -22,7 +23,7 @@ pub enum HttpError {
         /// The system's reason.
         source: io::Error,
     },
-    /// It took too long.
+    /// The request timed out.
     #[error("http://{address}{path}: no answer within {} s", HTTP_WITHIN.as_secs())]
     Late {
         /// The address.
@@ -30,7 +31,7 @@ pub enum HttpError {
         /// The path.
         path: String,
     },
-    /// The answer is not HTTP.
+    /// The response is not HTTP.
     #[error("http://{address}{path}: the answer is not HTTP")]
     NotHttp {
         /// The address.
@@ -40,7 +41,7 @@ pub enum HttpError {
     },
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// The status code.
@@ -49,7 +50,7 @@ pub struct Answer {
     pub body: String,
 }
 
-/// `GET path`.
+/// Sends `GET path` to this address, and returns the response.
 ///
 /// # Errors
 /// [`HttpError`].
@@ -73,8 +74,8 @@ async fn exchange(address: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn parse(answer: &str) -> Option<Answer> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+fn parse(response: &str) -> Option<Answer> {
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head
         .lines()
         .next()?

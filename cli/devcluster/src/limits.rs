@@ -6,10 +6,11 @@ use std::time::Duration;
 /// check.
 pub const POLL: Duration = Duration::from_millis(20);
 
-/// A node that is not ready within this time will never be: a cold start takes under a second on two busy cores.
+/// The time limit for a node to become ready. A cold start takes under a second on two busy cores, so a node that
+/// misses it never will.
 pub const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long a node has to sync and end after SIGTERM; then it is killed.
+/// How long a node has to sync and exit after SIGTERM before it is killed.
 pub const STOP_WITHIN: Duration = Duration::from_secs(10);
 
 /// Limit for one step of the ceremony. It makes keys in a token, which takes SoftHSM well under a second.
@@ -18,44 +19,45 @@ pub const STEP_WITHIN: Duration = Duration::from_secs(30);
 /// Limit for a loopback request to a node's HTTP port.
 pub const HTTP_WITHIN: Duration = Duration::from_secs(2);
 
-/// Longest answer of a node's HTTP port that is read, bytes; metrics are some 20 KiB.
+/// The maximum number of bytes that are read of a node's HTTP response. The metrics are about 20 KiB.
 pub const HTTP_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Lines of a dead node's log that an error shows.
+/// The number of lines of a failed node's log that an error shows.
 pub const LOG_LINES_SHOWN: usize = 12;
 
-/// Bytes at the end of a log that are read to find them.
+/// The number of bytes that are read from the end of a log to find its last lines.
 pub const LOG_TAIL_BYTES: u64 = 16 * 1024;
 
-/// Shortest needle, bytes: a shorter one would be found by chance. 8 random bytes occur in 1 GiB with probability
-/// 2^-34.
+/// The minimum length of a needle in bytes, because a shorter one would be found by chance. 8 random bytes occur in 1
+/// GiB with probability 2^-34.
 pub const NEEDLE_BYTES_MIN: usize = 8;
 
 /// Only this many bytes of a longer needle are searched for, from its beginning: every whole occurrence holds them, and
 /// so do truncated ones.
 pub const NEEDLE_BYTES_SEARCHED: usize = 64;
 
-/// From this length on, bytes, the second half is also searched for by itself: allocators overwrite the first bytes of
-/// freed memory.
+/// The needle length in bytes from which its second half is also searched for separately, because allocators overwrite
+/// the first bytes of freed memory.
 pub const HALF_SEARCHED_FROM: usize = 32;
 
-/// From this length on, bytes, parts of a needle are also searched for by themselves: only a page or a packet of it may
-/// leak.
+/// The needle length in bytes from which its parts are also searched for separately, because only a page or a packet of
+/// it may leak.
 pub const PARTS_SEARCHED_FROM: usize = 4 * 1024;
 
-/// Number of these parts, evenly spread; each is [`NEEDLE_BYTES_SEARCHED`] long.
+/// The number of evenly spread parts of a long needle. Each is [`NEEDLE_BYTES_SEARCHED`] long.
 pub const PARTS_SEARCHED: u8 = 16;
 
-/// Parts with fewer distinct bytes are not searched for: they may be in any file, as padding, rules or blanks.
+/// The minimum number of distinct bytes in a part that is searched for. Parts with fewer may be in any file, as
+/// padding, rules or blanks.
 pub const PART_DISTINCT_MIN: usize = 8;
 
-/// Bytes that are read from a file at once.
+/// The number of bytes that are read from a file at a time.
 pub const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Hits of one needle listed for one place; all are counted.
+/// The maximum number of hits that are listed for one needle in one location. All hits are counted.
 pub const HITS_LISTED_PER_PLACE: usize = 16;
 
-/// Deepest nesting of folders that is searched: no cluster has more, but a loop of mounts would.
+/// The maximum directory depth that is searched. No cluster is deeper, but a loop of mounts would be.
 pub const FOLDER_DEPTH_MAX: usize = 32;
 
 const _: () = assert!(NEEDLE_BYTES_MIN * 2 <= HALF_SEARCHED_FROM);

@@ -1,8 +1,8 @@
-//! Where the files of a cluster are.
+//! The layout of a local cluster's files.
 
 use std::path::{Path, PathBuf};
 
-/// The folder of one cluster.
+/// The paths within the directory of one cluster.
 ///
 /// ```text
 /// cluster.toml         what Cluster::open needs
@@ -22,87 +22,87 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// The folder `root`, which need not exist.
+    /// Creates the paths for the directory `root`, which need not exist.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
     }
 
-    /// The folder itself.
+    /// Returns the cluster's directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// What [`crate::Cluster::open`] reads.
+    /// Returns the path of the cluster's description, which [`crate::Cluster::open`] reads.
     pub fn description(&self) -> PathBuf {
         self.root.join("cluster.toml")
     }
 
-    /// The genesis roster.
+    /// Returns the path of the genesis roster.
     pub fn genesis(&self) -> PathBuf {
         self.root.join("genesis.roster")
     }
 
-    /// A node's configuration.
+    /// Returns the path of a node's configuration.
     pub fn config(&self, node: u16) -> PathBuf {
         self.root.join(format!("config/node-{node}.toml"))
     }
 
-    /// A node's roster entry.
+    /// Returns the path of a node's roster entry.
     pub fn entry(&self, node: u16) -> PathBuf {
         self.root.join(format!("config/node-{node}.entry.toml"))
     }
 
-    /// A node's disk.
+    /// Returns a node's data directory.
     pub fn data(&self, node: u16) -> PathBuf {
         self.root.join(format!("data/node-{node}"))
     }
 
-    /// A node's log.
+    /// Returns the path of a node's log.
     pub fn log(&self, node: u16) -> PathBuf {
         self.root.join(format!("logs/node-{node}.log"))
     }
 
-    /// The id of a node's process.
+    /// Returns the path of a node's pid file.
     pub fn pid(&self, node: u16) -> PathBuf {
         self.root.join(format!("run/node-{node}.pid"))
     }
 
-    /// A node's token, or its folder of development keys.
+    /// Returns the directory of a node's token, or of its development keys.
     pub fn token(&self, node: u16) -> PathBuf {
         self.root.join(format!("tokens/node-{node}"))
     }
 
-    /// SoftHSM's configuration for a node.
+    /// Returns the path of SoftHSM's configuration for a node.
     pub fn softhsm_conf(&self, node: u16) -> PathBuf {
         self.root.join(format!("tokens/node-{node}.conf"))
     }
 
-    /// The PIN of a node's token.
+    /// Returns the path of the PIN file for a node's token.
     pub fn pin(&self, node: u16) -> PathBuf {
         self.root.join(format!("pins/node-{node}.pin"))
     }
 
-    /// The folder of all PINs, the only place where they belong.
+    /// Returns the directory of all PINs, the only place where they belong.
     pub fn pins(&self) -> PathBuf {
         self.root.join("pins")
     }
 
-    /// The clients' side: identities of operators and agents.
+    /// Returns the directory with the identities of operators and agents.
     pub fn people(&self) -> PathBuf {
         self.root.join("people")
     }
 
-    /// The identity of an operator or agent called `name` here.
+    /// Returns the path of the identity file of the operator or agent called `name`.
     pub fn identity(&self, name: &str) -> PathBuf {
         self.people().join(format!("{name}.identity"))
     }
 
-    /// Core dumps.
+    /// Returns the directory for core dumps.
     pub fn cores(&self) -> PathBuf {
         self.root.join("cores")
     }
 
-    /// The folders that exist from the start.
+    /// Returns the directories that are created with the cluster.
     pub(crate) fn folders(&self) -> [PathBuf; 7] {
         ["config", "data", "logs", "run", "tokens", "pins", "people"].map(|name| self.root.join(name))
     }

@@ -1,4 +1,4 @@
-//! One node's process.
+//! Starts, signals and stops the process of one node.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -11,10 +11,10 @@ use nix::unistd::Pid;
 
 use crate::limits::{LOG_LINES_SHOWN, LOG_TAIL_BYTES, POLL, STOP_WITHIN};
 
-/// What can go wrong with a process.
+/// An error in controlling a node's process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// It could not be started.
+    /// The process could not be started.
     #[error("node {node}: {} could not be started: {source}", program.display())]
     Start {
         /// The node.
@@ -24,7 +24,7 @@ pub enum ProcessError {
         /// The system's reason.
         source: io::Error,
     },
-    /// Its log or pid file could not be opened.
+    /// The log file or the pid file could not be opened.
     #[error("node {node}: {}: {source}", path.display())]
     File {
         /// The node.
@@ -34,29 +34,29 @@ pub enum ProcessError {
         /// The system's reason.
         source: io::Error,
     },
-    /// It runs already.
+    /// The node is already running.
     #[error("node {node} runs already")]
     Running {
         /// The node.
         node: u16,
     },
-    /// It does not run.
+    /// The node is not running.
     #[error("node {node} does not run")]
     NotRunning {
         /// The node.
         node: u16,
     },
-    /// The signal did not reach it.
+    /// A signal could not be sent.
     #[error("node {node}: {signal} could not be sent: {source}")]
     Signal {
         /// The node.
         node: u16,
-        /// Which signal.
+        /// The signal.
         signal: Signal,
         /// The system's reason.
         source: nix::Error,
     },
-    /// Waiting for its end failed.
+    /// Waiting for the process to exit failed.
     #[error("node {node}: its end could not be waited for: {source}")]
     Wait {
         /// The node.
@@ -64,7 +64,7 @@ pub enum ProcessError {
         /// The system's reason.
         source: io::Error,
     },
-    /// It had to be killed.
+    /// The process did not exit in time after SIGTERM, and had to be killed.
     #[error("node {node} did not stop within {} s of SIGTERM and was killed", STOP_WITHIN.as_secs())]
     Stubborn {
         /// The node.
@@ -75,7 +75,7 @@ pub enum ProcessError {
 /// Sends a signal to one process by its id.
 ///
 /// # Errors
-/// The system's.
+/// The operating system's error.
 pub fn signal_process(pid: u32, signal: Signal) -> Result<(), nix::Error> {
     let pid = i32::try_from(pid).map_err(|_| nix::Error::ESRCH)?;
     // 0 and negative numbers would address process groups.
@@ -142,7 +142,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Its exit status, if it has ended.
+    /// Returns the exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>, ProcessError> {
         self.child.try_wait().map_err(|source| ProcessError::Wait {
             node: self.node,
@@ -151,7 +151,7 @@ impl Process {
     }
 
     pub(crate) fn signal(&mut self, signal: Signal) -> Result<(), ProcessError> {
-        // After the end, the process id may belong to another process.
+        // After the process has exited, its id may belong to another process.
         if self.ended()?.is_some() {
             return Err(ProcessError::NotRunning { node: self.node });
         }
@@ -162,7 +162,7 @@ impl Process {
         })
     }
 
-    /// Sends SIGTERM and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) async fn stop(mut self) -> Result<ExitStatus, ProcessError> {
         if let Some(status) = self.ended()? {
             return Ok(status);
@@ -179,7 +179,7 @@ impl Process {
         Err(ProcessError::Stubborn { node: self.node })
     }
 
-    /// Sends SIGKILL and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(mut self) -> Result<ExitStatus, ProcessError> {
         let wait = |source| ProcessError::Wait {
             node: self.node,
@@ -203,15 +203,15 @@ impl Drop for Process {
     }
 }
 
-/// The process that a pid file names, if it still is a running node.
-pub(crate) fn left_behind(pid_file: &Path) -> Option<u32> {
+/// Returns the process id in a pid file, if it still belongs to a running node.
+pub(crate) fn running_node_pid(pid_file: &Path) -> Option<u32> {
     let pid: u32 = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
     // The kernel cuts names at 15 bytes.
     name.trim().starts_with("symbolon-node").then_some(pid)
 }
 
-/// The last lines of a log, for an error message.
+/// Returns the last lines of a log, for an error message.
 pub(crate) fn last_lines(log: &Path) -> String {
     let read = || -> io::Result<String> {
         let mut file = File::open(log)?;
@@ -236,7 +236,7 @@ pub(crate) fn last_lines(log: &Path) -> String {
     }
 }
 
-/// A line without the sequences that colour it on a terminal (ECMA-48, CSI … m).
+/// Removes the terminal colour sequences (ECMA-48, CSI … m) from a line.
 fn without_colour(line: &str) -> String {
     let mut parts = line.split("\x1b[");
     let first = parts.next().unwrap_or_default().to_owned();

@@ -11,38 +11,38 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a thread waits for a datagram before it checks whether to end.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// More than any datagram.
+/// How long a thread waits for a datagram before it checks whether to stop.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The size of the receive buffers, which is larger than any datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
 
 /// The address at which others reach a node, the address at which it listens, and its region.
 #[derive(Debug, Clone)]
-pub(crate) struct Stand {
+pub(crate) struct RelayedNode {
     pub(crate) reached_at: SocketAddr,
     pub(crate) listens_at: SocketAddr,
     pub(crate) region: String,
 }
 
-/// How long a datagram travels between two regions, one way.
+/// A function that returns the one-way delay between two regions.
 pub type OneWay = fn(&str, &str) -> Duration;
 
-/// The relays in front of all nodes of a cluster. Dropping this ends them.
+/// The relays in front of all nodes of a cluster. Dropping this stops them.
 #[derive(Debug)]
 pub struct Relays {
-    ended: Arc<AtomicBool>,
+    stopped: Arc<AtomicBool>,
 }
 
 impl Drop for Relays {
     fn drop(&mut self) {
-        self.ended.store(true, Ordering::Relaxed);
+        self.stopped.store(true, Ordering::Relaxed);
     }
 }
 
-/// A datagram on its way.
+/// A datagram that is queued until its delivery is due.
 struct Datagram {
     due: Instant,
-    /// Of two datagrams that are due at once, the one that arrived first goes first.
+    /// The arrival order, which breaks ties between datagrams that are due at the same time.
     number: u64,
     socket: Arc<UdpSocket>,
     to: SocketAddr,
@@ -71,54 +71,54 @@ impl Ord for Datagram {
 
 impl Relays {
     /// Starts to relay. Senders that are not nodes are in the region `clients`.
-    pub(crate) fn start(stands: Vec<Stand>, clients: &str, one_way: OneWay) -> io::Result<Self> {
-        let ended = Arc::new(AtomicBool::new(false));
-        let (road, travelling) = mpsc::channel();
-        thread::spawn(move || travel(&travelling));
-        let regions: BTreeMap<SocketAddr, String> = stands
+    pub(crate) fn start(relayed_nodes: Vec<RelayedNode>, clients: &str, one_way: OneWay) -> io::Result<Self> {
+        let stopped = Arc::new(AtomicBool::new(false));
+        let (queue, incoming) = mpsc::channel();
+        thread::spawn(move || deliver_when_due(&incoming));
+        let regions: BTreeMap<SocketAddr, String> = relayed_nodes
             .iter()
-            .map(|stand| (stand.listens_at, stand.region.clone()))
+            .map(|relayed_node| (relayed_node.listens_at, relayed_node.region.clone()))
             .collect();
-        for stand in stands {
-            let front = Arc::new(UdpSocket::bind(stand.reached_at)?);
-            front.set_read_timeout(Some(LOOK_EVERY))?;
+        for relayed_node in relayed_nodes {
+            let front = Arc::new(UdpSocket::bind(relayed_node.reached_at)?);
+            front.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
             let relay = Relay {
                 front,
-                stand,
+                relayed_node,
                 regions: regions.clone(),
                 clients: clients.to_owned(),
                 one_way,
-                road: road.clone(),
-                ended: Arc::clone(&ended),
+                queue: queue.clone(),
+                stopped: Arc::clone(&stopped),
             };
             thread::spawn(move || relay.run());
         }
-        Ok(Self { ended })
+        Ok(Self { stopped })
     }
 }
 
 /// Sends each datagram when it is due.
-fn travel(travelling: &mpsc::Receiver<Datagram>) {
-    let mut road = BinaryHeap::new();
+fn deliver_when_due(incoming: &mpsc::Receiver<Datagram>) {
+    let mut queue = BinaryHeap::new();
     let mut number = 0;
     loop {
         let now = Instant::now();
-        while let Some(Reverse(next)) = road.peek() {
+        while let Some(Reverse(next)) = queue.peek() {
             let next: &Datagram = next;
             if next.due > now {
                 break;
             }
             // A datagram that cannot be sent is lost, as on any network.
             let _ = next.socket.send_to(&next.bytes, next.to);
-            road.pop();
+            queue.pop();
         }
-        let until = road
+        let wait = queue
             .peek()
-            .map_or(LOOK_EVERY, |Reverse(next)| next.due.saturating_duration_since(now));
-        match travelling.recv_timeout(until) {
+            .map_or(STOP_CHECK_INTERVAL, |Reverse(next)| next.due.saturating_duration_since(now));
+        match incoming.recv_timeout(wait) {
             Ok(datagram) => {
                 number += 1;
-                road.push(Reverse(Datagram { number, ..datagram }));
+                queue.push(Reverse(Datagram { number, ..datagram }));
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -128,12 +128,12 @@ fn travel(travelling: &mpsc::Receiver<Datagram>) {
 
 struct Relay {
     front: Arc<UdpSocket>,
-    stand: Stand,
+    relayed_node: RelayedNode,
     regions: BTreeMap<SocketAddr, String>,
     clients: String,
     one_way: OneWay,
-    road: mpsc::Sender<Datagram>,
-    ended: Arc<AtomicBool>,
+    queue: mpsc::Sender<Datagram>,
+    stopped: Arc<AtomicBool>,
 }
 
 impl Relay {
@@ -142,34 +142,34 @@ impl Relay {
     fn run(self) {
         let mut senders: BTreeMap<SocketAddr, Arc<UdpSocket>> = BTreeMap::new();
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
-        while !self.ended.load(Ordering::Relaxed) {
+        while !self.stopped.load(Ordering::Relaxed) {
             let Ok((length, from)) = self.front.recv_from(&mut buffer) else {
                 continue;
             };
-            let far = (self.one_way)(self.regions.get(&from).unwrap_or(&self.clients), &self.stand.region);
+            let delay = (self.one_way)(self.regions.get(&from).unwrap_or(&self.clients), &self.relayed_node.region);
             let socket = match senders.get(&from) {
                 Some(socket) => Arc::clone(socket),
                 None => {
-                    let Ok(socket) = self.answers(from, far) else { continue };
+                    let Ok(socket) = self.open_return_path(from, delay) else { continue };
                     senders.insert(from, Arc::clone(&socket));
                     socket
                 }
             };
-            send(&self.road, far, &socket, self.stand.listens_at, buffer.get(..length));
+            send(&self.queue, delay, &socket, self.relayed_node.listens_at, buffer.get(..length));
         }
     }
 
-    /// A socket towards the node whose answers go back to `to`.
-    fn answers(&self, to: SocketAddr, far: Duration) -> io::Result<Arc<UdpSocket>> {
+    /// Opens a socket towards the node, and forwards the responses that arrive on it to `to`.
+    fn open_return_path(&self, to: SocketAddr, delay: Duration) -> io::Result<Arc<UdpSocket>> {
         let socket = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?);
-        socket.set_read_timeout(Some(LOOK_EVERY))?;
+        socket.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
         let (back, front) = (Arc::clone(&socket), Arc::clone(&self.front));
-        let (road, ended) = (self.road.clone(), Arc::clone(&self.ended));
+        let (queue, stopped) = (self.queue.clone(), Arc::clone(&self.stopped));
         thread::spawn(move || {
             let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
-            while !ended.load(Ordering::Relaxed) {
+            while !stopped.load(Ordering::Relaxed) {
                 if let Ok((length, _)) = back.recv_from(&mut buffer) {
-                    send(&road, far, &front, to, buffer.get(..length));
+                    send(&queue, delay, &front, to, buffer.get(..length));
                 }
             }
         });
@@ -177,10 +177,10 @@ impl Relay {
     }
 }
 
-fn send(road: &mpsc::Sender<Datagram>, far: Duration, socket: &Arc<UdpSocket>, to: SocketAddr, bytes: Option<&[u8]>) {
+fn send(queue: &mpsc::Sender<Datagram>, delay: Duration, socket: &Arc<UdpSocket>, to: SocketAddr, bytes: Option<&[u8]>) {
     // The receiver lives until the last relay has ended.
-    let _ = road.send(Datagram {
-        due: Instant::now() + far,
+    let _ = queue.send(Datagram {
+        due: Instant::now() + delay,
         number: 0,
         socket: Arc::clone(socket),
         to,
@@ -196,7 +196,7 @@ mod tests {
     fn datagrams_and_answers_are_delayed_by_the_distance() {
         let node = UdpSocket::bind("127.0.0.1:0").unwrap();
         let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let stand = Stand {
+        let relayed_node = RelayedNode {
             reached_at: free,
             listens_at: node.local_addr().unwrap(),
             region: "far".to_owned(),
@@ -205,7 +205,7 @@ mod tests {
             ("here", "far") => Duration::from_millis(30),
             _ => Duration::ZERO,
         };
-        let _relays = Relays::start(vec![stand], "here", apart).unwrap();
+        let _relays = Relays::start(vec![relayed_node], "here", apart).unwrap();
         let client = UdpSocket::bind("127.0.0.1:0").unwrap();
         let since = Instant::now();
         client.send_to(b"ask", free).unwrap();

@@ -1,4 +1,4 @@
-//! PKCS#11 tokens for a local cluster: one SoftHSM token a node, each in a folder of its own.
+//! PKCS#11 tokens for a local cluster: one SoftHSM token per node, each in its own directory.
 //!
 //! `softhsm2-util` takes PINs on its command line (its prompt needs a terminal), so other users of this machine can see
 //! them for a moment. Therefore this is for development only: in production the owner of a token initialises it.
@@ -23,8 +23,8 @@ const MODULE_VARIABLE: &str = "SOFTHSM2_MODULE";
 /// The program that creates SoftHSM tokens.
 const UTILITY: &str = "softhsm2-util";
 
-/// Where distributions install the module.
-const MODULES: [&str; 5] = [
+/// The paths at which distributions install SoftHSM's module.
+const MODULE_PATHS: [&str; 5] = [
     "/usr/lib/softhsm/libsofthsm2.so",
     "/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so",
     "/usr/lib/aarch64-linux-gnu/softhsm/libsofthsm2.so",
@@ -38,7 +38,7 @@ const PIN_CHARACTERS: usize = 24;
 /// Why a token could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// SoftHSM's module is not there.
+    /// SoftHSM's module was not found.
     #[error(
         "SoftHSM is not installed (no libsofthsm2.so); `apt-get install softhsm2`, or name the module in {MODULE_VARIABLE}"
     )]
@@ -59,15 +59,15 @@ pub enum TokenError {
 /// Finds SoftHSM's module.
 pub(crate) fn module() -> Result<PathBuf, TokenError> {
     let named = std::env::var_os(MODULE_VARIABLE).map(PathBuf::from);
-    let places = named.map_or_else(|| MODULES.map(PathBuf::from).to_vec(), |named| vec![named]);
+    let places = named.map_or_else(|| MODULE_PATHS.map(PathBuf::from).to_vec(), |named| vec![named]);
     places
         .into_iter()
         .find(|path| path.is_file())
         .ok_or(TokenError::NotInstalled)
 }
 
-/// Whether this machine has SoftHSM. Always true if `SOFTHSM2_MODULE` is set, so that the caller gets an error if that
-/// module does not work.
+/// Returns whether this machine has SoftHSM. Always true if `SOFTHSM2_MODULE` is set, so that the caller gets an error
+/// if that module does not work.
 #[must_use]
 pub fn softhsm_installed() -> bool {
     let in_path = |folder: PathBuf| folder.join(UTILITY).is_file();
@@ -75,7 +75,7 @@ pub fn softhsm_installed() -> bool {
     std::env::var_os(MODULE_VARIABLE).is_some() || (utility && module().is_ok())
 }
 
-/// The label of a node's token.
+/// Returns the label of a node's token.
 pub(crate) fn label(node: u16) -> String {
     format!("symbolon-node-{node}")
 }
@@ -93,8 +93,8 @@ pub(crate) async fn initialise(paths: &Paths, node: u16) -> Result<(), TokenErro
     );
     write_private(&paths.softhsm_conf(node), conf.as_bytes())?;
     // The security officer's PIN can reset the user's PIN but cannot use the keys; it is not needed again.
-    let officer = draw_pin();
-    let user = draw_pin();
+    let officer = random_pin();
+    let user = random_pin();
     write_private(&paths.pin(node), user.as_bytes())?;
     let label = label(node);
     let step = Step::new(Path::new(UTILITY))
@@ -114,7 +114,7 @@ pub(crate) async fn initialise(paths: &Paths, node: u16) -> Result<(), TokenErro
     Ok(())
 }
 
-fn draw_pin() -> Zeroizing<String> {
+fn random_pin() -> Zeroizing<String> {
     Zeroizing::new(Alphanumeric.sample_string(&mut rand::rng(), PIN_CHARACTERS))
 }
 

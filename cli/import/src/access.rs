@@ -1,4 +1,5 @@
-//! Policies, issuers and agents of another cluster: agents keep their identities, so only the cluster's address changes for them.
+//! Imports the policies, issuers and agents of another cluster. Agents keep their identities, so only the cluster's
+//! address changes for them.
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, counted, printable, say};
@@ -8,7 +9,7 @@ use symbolon_client::{Client, v1};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
-/// What the other cluster has and this one has not.
+/// The policies, issuers and agents that the other cluster has and this one lacks.
 pub(super) struct Access {
     policies: Vec<v1::PolicySource>,
     issuers: Vec<v1::SetIssuer>,
@@ -28,35 +29,35 @@ impl Access {
                     .next("leave out --access, and merge them: symbolon --context OLD policy show --text"),
             );
         }
-        let (known, theirs_too) = while_waiting("comparing the agents", async {
+        let (known, old_principals) = while_waiting("comparing the agents", async {
             Ok::<_, Error>((new.principals().await?.principals, old.principals().await?.principals))
         })
         .await?;
         let tenant = &new.roster().first_tenant;
-        let missing = theirs_too.into_iter().filter(|one| {
-            let people = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&one.kind);
-            !people && !known.iter().any(|known| known.id == one.id)
+        let missing = old_principals.into_iter().filter(|principal| {
+            let is_operator_or_node = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&principal.kind);
+            !is_operator_or_node && !known.iter().any(|known| known.id == principal.id)
         });
-        let missing = missing.filter(|one| {
-            let reason = left_out(one, now_ms);
+        let missing = missing.filter(|principal| {
+            let reason = reason_to_skip(principal, now_ms);
             if let Some(reason) = reason {
                 say(&format!(
                     "note: {} is left out, because it {reason}",
-                    printable(&one.name)
+                    printable(&principal.name)
                 ));
             }
             reason.is_none()
         });
-        let agents = missing.map(|one| v1::RegisterPrincipal {
-            id: one.id,
+        let agents = missing.map(|principal| v1::RegisterPrincipal {
+            id: principal.id,
             tenant: tenant.bytes().to_vec().into(),
-            kind: one.kind,
-            name: one.name,
-            owner: one.owner,
-            purpose: one.purpose,
-            expires_ms: one.expires_ms,
-            groups: one.groups,
-            keys: one.keys,
+            kind: principal.kind,
+            name: principal.name,
+            owner: principal.owner,
+            purpose: principal.purpose,
+            expires_ms: principal.expires_ms,
+            groups: principal.groups,
+            keys: principal.keys,
         });
         Ok(Self {
             policies: if ours.sources == theirs.sources {
@@ -69,7 +70,7 @@ impl Access {
         })
     }
 
-    /// Whether this cluster has no policies yet.
+    /// Returns whether the import adds policies, which means that this cluster has none yet.
     pub(super) fn brings_policies(&self) -> bool {
         !self.policies.is_empty()
     }
@@ -83,13 +84,13 @@ impl Access {
             let files = counted(self.policies.len(), "file", "files");
             Record::new().with("access", "policies").with("name", files)
         });
-        let agents = self.agents.iter().map(|one| {
+        let agents = self.agents.iter().map(|agent| {
             let record = Record::new().with("access", "agent");
-            record.with("name", one.name.as_str())
+            record.with("name", agent.name.as_str())
         });
-        let issuers = self.issuers.iter().map(|one| {
+        let issuers = self.issuers.iter().map(|issuer| {
             let record = Record::new().with("access", "issuer");
-            record.with("name", one.name.as_str())
+            record.with("name", issuer.name.as_str())
         });
         let records: Vec<Record> = policies.into_iter().chain(issuers).chain(agents).collect();
         match records.is_empty() {
@@ -99,7 +100,7 @@ impl Access {
     }
 
     pub(super) async fn write(self, client: &Client) -> Result<(), Error> {
-        let several = |error: Error| match error.code {
+        let with_signature_advice = |error: Error| match error.code {
             Code::TooFewSignatures => error.next(
                 "an import signs alone: make the new cluster with one operator, and add the others afterwards: \
                  symbolon operator add FILE.pub --signatures 2",
@@ -108,21 +109,21 @@ impl Access {
         };
         for issuer in self.issuers {
             let name = printable(&issuer.name);
-            let done = while_waiting("adding issuers", client.set_issuer(issuer)).await;
-            done.map_err(|error| several(error).because(format!("the issuer {name} is not added")))?;
+            let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
+            result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} is not added")))?;
             say(&format!(
                 "added the issuer {name}; where its jobs name the cluster in their tokens' audience, name this one"
             ));
         }
         if !self.policies.is_empty() {
-            let done = while_waiting("writing the policies", client.set_policies(None, self.policies)).await;
-            done.map_err(several)?;
+            let result = while_waiting("writing the policies", client.set_policies(None, self.policies)).await;
+            result.map_err(with_signature_advice)?;
         }
         let agents = self.agents.len();
         for agent in self.agents {
             let name = agent.name.clone();
-            let done = while_waiting("registering agents", client.register(agent)).await;
-            done.map_err(|error| several(error).because(format!("{name} is not registered")))?;
+            let result = while_waiting("registering agents", client.register(agent)).await;
+            result.map_err(|error| with_signature_advice(error).because(format!("{name} is not registered")))?;
         }
         if agents > 0 {
             say(&format!(
@@ -135,7 +136,7 @@ impl Access {
 }
 
 /// Returns why an agent is not copied: a plain registration would give it more than it has.
-fn left_out(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
+fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
         Some("has expired")
     } else if agent.suspended || agent.suspensions.iter().any(|suspension| suspension.lasts(now_ms)) {
@@ -162,7 +163,7 @@ async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer
         match known.iter().find(|known| known.name == issuer.name) {
             None => missing.push(v1::SetIssuer { previous: 0, ..issuer }),
             Some(known) if known.url == issuer.url => {}
-            // The old policies would give the jobs of another platform access.
+            // The old policies would give access to the jobs of another identity provider.
             Some(_) => {
                 let message = format!(
                     "both clusters have an issuer {}, with different URLs",

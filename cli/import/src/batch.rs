@@ -1,4 +1,4 @@
-//! `put --batch`: many values from one file, each written separately.
+//! `put --batch`: writes many values from one file, each separately.
 
 use std::fs::File;
 use std::io;
@@ -23,19 +23,19 @@ use symbolon_settings::text;
 use symbolon_wire::path::Path;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-use crate::source::{Letters, of_text};
+use crate::source::{NameCase, of_text};
 
 /// One object of the file, as `get PATH PATH -o json` prints it. Version, author and nodes are accepted and ignored.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
     path: String,
-    value: Option<Text>,
-    value_base64: Option<Text>,
+    value: Option<SecretText>,
+    value_base64: Option<SecretText>,
     content_type: Option<String>,
-    /// As `--ttl`.
+    /// The lifetime, in the format of `--ttl`.
     ttl: Option<String>,
-    /// As `--cas`.
+    /// The expected current version, as for `--cas`.
     cas: Option<u64>,
     #[serde(rename = "version")]
     _version: Option<u64>,
@@ -47,9 +47,9 @@ struct Entry {
 
 /// A value, plain or in base64.
 #[derive(Deserialize, Zeroize, ZeroizeOnDrop)]
-struct Text(String);
+struct SecretText(String);
 
-type Write = (String, Zeroizing<Vec<u8>>, PutOptions);
+type PendingWrite = (String, Zeroizing<Vec<u8>>, PutOptions);
 
 /// Writes all values of the file. The whole file is checked before the first write; later failures are reported
 /// together with what was written.
@@ -58,7 +58,7 @@ pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: 
     let items = match (text.trim_start().starts_with(['{', '[']), folder) {
         (true, None) => parse(text.as_bytes())?,
         (_, Some(folder)) => {
-            return in_folder(&text, &secret_path(folder.trim_end_matches('/'))?, level, settings).await;
+            return put_in_folder(&text, &secret_path(folder.trim_end_matches('/'))?, level, settings).await;
         }
         (false, None) => {
             let next = format!(
@@ -69,16 +69,16 @@ pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: 
         }
     };
     let mut writes = Vec::with_capacity(items.len());
-    for (place, item) in items.into_iter().enumerate() {
-        let of_item = |error: Error| error.because(format!("of object {}", place + 1));
-        writes.push(write(&item, level).map_err(of_item)?);
+    for (index, item) in items.into_iter().enumerate() {
+        let with_position = |error: Error| error.because(format!("of object {}", index + 1));
+        writes.push(write(&item, level).map_err(with_position)?);
     }
     write_all(&writes, settings).await
 }
 
 /// Writes the variables of a `.env` file, or the fields of a JSON object, as secrets in a folder.
-async fn in_folder(text: &str, folder: &Path, level: Level, settings: &Settings) -> Result<u8, Error> {
-    let items = of_text(text, folder, Letters::Small)?;
+async fn put_in_folder(text: &str, folder: &Path, level: Level, settings: &Settings) -> Result<u8, Error> {
+    let items = of_text(text, folder, NameCase::Lower)?;
     let names_paths = |item: &Item| item.path.split().1 == "path";
     if text.trim_start().starts_with(['{', '[']) && items.iter().any(names_paths) {
         return Err(usage("each object of a batch has its own path").next("leave out the first one"));
@@ -96,7 +96,7 @@ async fn in_folder(text: &str, folder: &Path, level: Level, settings: &Settings)
     write_all(&items.into_iter().map(write).collect::<Vec<_>>(), settings).await
 }
 
-async fn write_all(writes: &[Write], settings: &Settings) -> Result<u8, Error> {
+async fn write_all(writes: &[PendingWrite], settings: &Settings) -> Result<u8, Error> {
     // The time limit applies to each write, because a batch may be large.
     let client = connect_for_long(settings).await?;
     let put = while_waiting("writing", client.put_many(writes)).await;
@@ -125,8 +125,8 @@ pub(crate) fn read(from: &FilePath) -> Result<SecretBytes, Error> {
     let bytes = if from == FilePath::new("-") {
         values::read_limited(io::stdin().lock(), "stdin", BATCH_FILE_BYTES_MAX)
     } else {
-        let open = File::open(from).map_err(|error| file(from, &error))?;
-        values::read_limited(open, &name, BATCH_FILE_BYTES_MAX)
+        let reader = File::open(from).map_err(|error| file(from, &error))?;
+        values::read_limited(reader, &name, BATCH_FILE_BYTES_MAX)
     };
     bytes.map_err(|error| match error.code {
         Code::TooLarge => error.next("split it; each object is written separately anyway"),
@@ -145,7 +145,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
     };
     let items = parsed.map_err(|error| {
         usage(format!(
-            "line {} column {} is no object of a batch",
+            "line {} column {} is not a valid batch object",
             error.line(),
             error.column()
         ))
@@ -158,14 +158,14 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
     Ok(items)
 }
 
-fn write(item: &Entry, level: Level) -> Result<Write, Error> {
+fn write(item: &Entry, level: Level) -> Result<PendingWrite, Error> {
     let path: Path = secret_path(&item.path)?;
     let value = match (&item.value, &item.value_base64) {
         (Some(text), None) => Zeroizing::new(text.0.as_bytes().to_vec()),
         (None, Some(encoded)) => Zeroizing::new(
             STANDARD
                 .decode(&encoded.0)
-                .map_err(|_| usage(format!("value_base64 of {path} is no base64")))?,
+                .map_err(|_| usage(format!("value_base64 of {path} is not valid base64")))?,
         ),
         _ => return Err(usage(format!("{path} needs one of value and value_base64"))),
     };
@@ -185,7 +185,7 @@ fn write(item: &Entry, level: Level) -> Result<Write, Error> {
 mod tests {
     use super::*;
 
-    fn writes(text: &str) -> Result<Vec<Write>, Error> {
+    fn writes(text: &str) -> Result<Vec<PendingWrite>, Error> {
         let items = parse(text.as_bytes())?;
         items.iter().map(|item| write(item, Level::Committed)).collect()
     }

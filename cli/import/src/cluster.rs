@@ -1,4 +1,4 @@
-//! Secrets of another cluster: the latest value of each, with its expiry, metadata and settings.
+//! Reads the secrets of another cluster: the latest value of each, with its expiry, metadata and settings.
 
 use symbolon_cli_common::bulk_write::{Item, first_of};
 use symbolon_cli_common::failure::Error;
@@ -16,13 +16,13 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let read = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
-    let (mut items, mut failures, mut hidden) = (Vec::new(), Vec::new(), 0);
+    let (mut items, mut failures, mut skipped) = (Vec::new(), Vec::new(), 0);
     for (path, read) in paths.iter().zip(read) {
-        let opened = match read {
-            Ok(opened) => opened,
+        let secret = match read {
+            Ok(secret) => secret,
             // Its latest version is deleted or expired.
             Err(error) if error.code == Code::NotFound => {
-                hidden += 1;
+                skipped += 1;
                 continue;
             }
             Err(error) => {
@@ -30,28 +30,28 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
                 continue;
             }
         };
-        let there = while_waiting("reading", client.metadata(path.as_str())).await?;
-        let version = there.versions.iter().find(|version| version.version == opened.version);
+        let metadata = while_waiting("reading", client.metadata(path.as_str())).await?;
+        let version = metadata.versions.iter().find(|version| version.version == secret.version);
         let target = match to.map(|to| to.trim_end_matches('/')) {
             Some(to) => {
-                let below = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
-                secret_path(&format!("{to}/{}", below.trim_start_matches('/')))?
+                let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
+                secret_path(&format!("{to}/{}", relative.trim_start_matches('/')))?
             }
             None => path.clone(),
         };
         items.push(Item {
             path: target,
-            value: Zeroizing::new(opened.value.expose().to_vec()),
-            content_type: Some(opened.content_type),
+            value: Zeroizing::new(secret.value.expose().to_vec()),
+            content_type: Some(secret.content_type),
             expires_ms: version.map_or(0, |version| version.expires_ms),
-            metadata: Some(change_of(&there)),
+            metadata: Some(metadata_change(&metadata)),
         });
     }
     if let Some(error) = first_of(failures, paths.len()) {
         return Err(error);
     }
-    if hidden > 0 {
-        let secrets = counted(hidden, "secret", "secrets");
+    if skipped > 0 {
+        let secrets = counted(skipped, "secret", "secrets");
         say(&format!(
             "note: {secrets} left out, whose latest version is deleted or expired"
         ));
@@ -59,10 +59,10 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     Ok(items)
 }
 
-/// The change that gives a new secret the same metadata and settings.
-fn change_of(there: &v1::MetadataReply) -> MetadataChange {
-    let settings = there.settings.unwrap_or_default();
-    let entries = there.custom.iter().map(|entry| (entry.key.clone(), entry.text.clone()));
+/// Returns the change that gives a new secret the same metadata and settings.
+fn metadata_change(metadata: &v1::MetadataReply) -> MetadataChange {
+    let settings = metadata.settings.unwrap_or_default();
+    let entries = metadata.custom.iter().map(|entry| (entry.key.clone(), entry.text.clone()));
     MetadataChange {
         set: entries.collect(),
         replace: true,

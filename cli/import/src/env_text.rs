@@ -1,4 +1,4 @@
-//! A `.env` file of which single values change, and all other bytes stay.
+//! Edits single values of a `.env` file, and preserves all other bytes.
 
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use symbolon_settings::text;
 use zeroize::Zeroizing;
 
 pub(super) struct EnvText {
-    /// Without links.
+    /// The canonical path, with symbolic links resolved.
     pub(super) path: PathBuf,
     bytes: SecretBytes,
     pub(super) text: Zeroizing<String>,
@@ -21,23 +21,23 @@ pub(super) struct EnvText {
 }
 
 impl EnvText {
-    pub(super) fn read(given: &Path) -> Result<Self, Error> {
+    pub(super) fn read(input_path: &Path) -> Result<Self, Error> {
         let next = "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
-        let (path, shown) = (
-            given.canonicalize().map_err(|error| file(given, &error).next(next))?,
-            given.display(),
+        let (path, file_name) = (
+            input_path.canonicalize().map_err(|error| file(input_path, &error).next(next))?,
+            input_path.display(),
         );
         if !path.is_file() {
-            return Err(usage(format!("{shown} is no file")).next(next));
+            return Err(usage(format!("{file_name} is not a file")).next(next));
         }
-        let open = std::fs::File::open(&path).map_err(|error| file(given, &error))?;
-        let bytes = read_limited(open, &shown.to_string(), CONFIG_BYTES_MAX as usize)?;
+        let reader = std::fs::File::open(&path).map_err(|error| file(input_path, &error))?;
+        let bytes = read_limited(reader, &file_name.to_string(), CONFIG_BYTES_MAX as usize)?;
         let text = text::decode(bytes.expose())
             .filter(|text| !text.contains('\0'))
-            .ok_or_else(|| text::no_text(given))?;
-        text::check_line_ends(&text, given)?;
+            .ok_or_else(|| text::no_text(input_path))?;
+        text::check_line_ends(&text, input_path)?;
         let (variables, _) = dotenv::parse_beside(&text, Vec::new())
-            .map_err(|error| usage(format!("{shown}: {}", error.message)).next(next))?;
+            .map_err(|error| usage(format!("{file_name}: {}", error.message)).next(next))?;
         Ok(Self {
             path,
             bytes,
@@ -50,15 +50,16 @@ impl EnvText {
         if self.text.contains("\r\n") { "\r\n" } else { "\n" }
     }
 
-    /// The text behind `first`, with these values as they are to be written.
-    pub(super) fn with(&self, first: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
-        let script = self
+    /// Returns the file's text with these values replaced, and with `header` inserted at the top, after any `#!` line.
+    /// The values must already be quoted.
+    pub(super) fn with(&self, header: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
+        let shebang = self
             .text
             .split_inclusive('\n')
             .next()
             .filter(|line| line.starts_with("#!"))
             .unwrap_or_default();
-        let (mut parts, mut from) = (vec![script, first], script.len());
+        let (mut parts, mut from) = (vec![shebang, header], shebang.len());
         for (variable, written) in changes {
             parts.extend([self.text.get(from..variable.at.start).unwrap_or_default(), written]);
             from = variable.at.end;
@@ -67,7 +68,7 @@ impl EnvText {
         Zeroizing::new(parts.concat())
     }
 
-    /// Replaces the file at one stroke. It keeps its encoding, owner and mode.
+    /// Replaces the file atomically, and preserves its encoding, owner and mode.
     pub(super) fn write(&self, text: &str) -> Result<(), Error> {
         let failed = |error| file(&self.path, &error);
         if Self::read(&self.path)?.text != self.text {
@@ -90,10 +91,10 @@ impl EnvText {
         Ok(())
     }
 
-    /// Fails if libraries differ about a value: behind `run`, the program might get another one than before.
-    /// `siblings` are the files that are loaded together with this one.
+    /// Fails if dotenv libraries disagree about a value, because under `run` the program might get a different one than
+    /// before. `siblings` are the files that are loaded together with this one.
     pub(super) fn check_meaning(&self, variable: &Variable, moves: bool, siblings: &[Self]) -> Result<(), Error> {
-        // Its name would show in messages, and in a path.
+        // A name that is really part of a key would appear in messages and in a path.
         let is_random = |part: &str| {
             part.len() >= 16 && part.contains(char::is_lowercase) && part.matches(char::is_numeric).count() > 2
         };
@@ -110,26 +111,26 @@ impl EnvText {
             );
         }
         let (quote, written) = variable.written(&self.text);
-        let behind_dollars = || written.split('$').skip(1);
+        let after_dollars = || written.split('$').skip(1);
         let name = |rest: &'_ str| {
             String::from_iter(
                 rest.chars()
                     .take_while(|letter| letter.is_ascii_alphanumeric() || *letter == '_'),
             )
         };
-        let first = |name: &str| self.variables.iter().find(|one| one.name == name);
+        let first_definition = |name: &str| self.variables.iter().find(|candidate| candidate.name == name);
         let is_defined = |name: String| {
             let mut known = siblings.iter().chain([self]).flat_map(|file| &file.variables);
             known.any(|variable| variable.name == name) || !name.is_empty() && std::env::var_os(name).is_some()
         };
-        // Only a line that stays can take a variable of each run's environment.
+        // Only a line that stays in the file can use a variable from the environment of each run.
         let is_unknown = |name: String| {
-            first(&name).map_or(moves, |one| {
-                one.at.start > variable.at.start
-                    || moves && one.value.starts_with(symbolon_cli_common::references::PREFIX)
+            first_definition(&name).map_or(moves, |definition| {
+                definition.at.start > variable.at.start
+                    || moves && definition.value.starts_with(symbolon_cli_common::references::PREFIX)
             })
         };
-        let (why, next) = match quote {
+        let (problem, next) = match quote {
             "'" if written.contains("\\\\") || written.ends_with('\\') => (
                 "backslashes in single quotes",
                 "write the value as it is meant, without quotes",
@@ -153,11 +154,11 @@ impl EnvText {
                 "a backslash before $",
                 "write the value as it is meant, in single quotes",
             ),
-            _ if behind_dollars().map(name).any(is_defined) || written.contains("$(") => (
+            _ if after_dollars().map(name).any(is_defined) || written.contains("$(") => (
                 "a $ without braces",
                 "write ${NAME} for a variable, or put the value in single quotes",
             ),
-            _ if behind_dollars()
+            _ if after_dollars()
                 .filter_map(|rest| rest.strip_prefix('{'))
                 .map(name)
                 .any(is_unknown) =>
@@ -170,13 +171,13 @@ impl EnvText {
             _ => return Ok(()),
         };
         Err(usage(format!(
-            "{} has {why}, which libraries read in different ways; nothing was changed",
+            "{} has {problem}, which libraries read in different ways; nothing was changed",
             variable.name
         ))
         .next(next))
     }
 
-    /// What the user should know about a line whose intent is clear.
+    /// Returns a note for the user about a line that libraries read differently, but whose intent is clear.
     pub(super) fn remark(&self, variable: &Variable, moves: bool) -> Option<&'static str> {
         let (quote, written) = variable.written(&self.text);
         match (quote, written.contains("${")) {
@@ -190,7 +191,7 @@ impl EnvText {
         }
     }
 
-    /// A value as all libraries read it, if possible in the quotes that the variable has.
+    /// Quotes a value so that all libraries read it alike, if possible with the quotes that the variable already has.
     pub(super) fn quoted(&self, variable: &Variable, value: &str) -> Zeroizing<String> {
         let fits = |quote: &&str| match *quote {
             "" => {
@@ -202,11 +203,11 @@ impl EnvText {
             "\"" => !value.contains(['"', '\\']) && !value.contains("${"),
             quote => !value.contains(quote) && !value.contains('\r'),
         };
-        let within = |quote, text: String| Zeroizing::new([quote, Zeroizing::new(text).as_str(), quote].concat());
+        let enclose = |quote, text: String| Zeroizing::new([quote, Zeroizing::new(text).as_str(), quote].concat());
         match [variable.written(&self.text).0, "'", "\""].into_iter().find(fits) {
-            Some("\"") => within("\"", value.replace('\n', "\\n").replace('\r', "\\r")),
-            Some(quote) => within(quote, value.replace('\n', self.line_end())),
-            None => within(
+            Some("\"") => enclose("\"", value.replace('\n', "\\n").replace('\r', "\\r")),
+            Some(quote) => enclose(quote, value.replace('\n', self.line_end())),
+            None => enclose(
                 "",
                 dotenv::line("", value).trim_start_matches('=').trim_end().to_owned(),
             ),

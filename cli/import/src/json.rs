@@ -1,5 +1,5 @@
-//! The fields of a JSON object, as `vault kv get -format=json` prints a secret, or plain. A text is stored as it is, and
-//! anything else as it is written in the file, so that a long number keeps its digits.
+//! Reads the fields of a JSON object, either plain or as `vault kv get -format=json` prints a secret. A string is
+//! stored as it is, and any other value as it is written in the file, so that a long number keeps its digits.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,23 +10,23 @@ use serde_json::value::RawValue;
 use symbolon_cli_common::failure::{Error, usage};
 use zeroize::Zeroizing;
 
-/// What an object holds.
+/// The fields of a JSON object, with Vault's metadata if it has any.
 pub(crate) struct Object {
     /// Names and values, in their order.
     pub(crate) fields: Vec<(String, Zeroizing<String>)>,
-    /// What Vault keeps beside a secret.
+    /// The custom metadata that Vault keeps for the secret.
     pub(crate) metadata: BTreeMap<String, String>,
-    /// When Vault deletes this version.
+    /// The time at which Vault deletes this version.
     pub(crate) expires: Option<String>,
 }
 
-/// All entries of an object, also those of one name: a map would hide one behind the other.
+/// All entries of an object, including duplicate keys, which a map would hide.
 struct Entries<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Entries<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Each;
-        impl<'de> Visitor<'de> for Each {
+        struct EntriesVisitor;
+        impl<'de> Visitor<'de> for EntriesVisitor {
             type Value = Entries<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,32 +41,32 @@ impl<'de> Deserialize<'de> for Entries<'de> {
                 Ok(Entries(entries))
             }
         }
-        deserializer.deserialize_map(Each)
+        deserializer.deserialize_map(EntriesVisitor)
     }
 }
 
 impl<'a> Entries<'a> {
     fn object(&self, name: &str) -> Option<Entries<'a>> {
-        let (_, value) = self.0.iter().find(|(found, _)| found == name)?;
+        let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
         serde_json::from_str(value.get()).ok()
     }
 
     fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(found, _)| found == name)
+        self.0.iter().any(|(key, _)| key == name)
     }
 }
 
-/// Reads an object. Errors name the place, and never quote the text.
+/// Parses an object. Errors name the position, and never quote the text.
 pub(crate) fn read(text: &str) -> Result<Object, Error> {
     let top: Entries<'_> = serde_json::from_str(text).map_err(|error| {
         usage(format!(
-            "line {} column {}: this is no JSON object of names and values",
+            "line {} column {}: this is not a JSON object of names and values",
             error.line(),
             error.column()
         ))
         .next("vault kv get -format=json PATH   (prints such an object)")
     })?;
-    // Every answer of Vault's has these two; KV version 2 has metadata beside the data.
+    // Every response from Vault has these two fields. KV version 2 also has metadata next to the data.
     let data = top
         .object("data")
         .filter(|_| top.has("request_id") || top.has("lease_id") || top.0.len() == 1);
@@ -94,25 +94,25 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
             symbolon_cli_common::output::printable(&name)
         ));
     }
-    let fields = fields.into_iter().map(|(name, value)| (name, plain(value)));
+    let fields = fields.into_iter().map(|(name, value)| (name, value_text(value)));
     let custom = metadata
         .as_ref()
         .and_then(|metadata| metadata.object("custom_metadata"));
     let custom = custom.into_iter().flat_map(|custom| custom.0);
     let expires = metadata.and_then(|metadata| {
-        let (_, at) = metadata.0.iter().find(|(name, _)| name == "deletion_time")?;
-        serde_json::from_str::<String>(at.get())
+        let (_, time) = metadata.0.iter().find(|(name, _)| name == "deletion_time")?;
+        serde_json::from_str::<String>(time.get())
             .ok()
-            .filter(|at| !at.is_empty())
+            .filter(|time| !time.is_empty())
     });
     Ok(Object {
         fields: fields.collect(),
-        metadata: custom.map(|(name, value)| (name, plain(value).to_string())).collect(),
+        metadata: custom.map(|(name, value)| (name, value_text(value).to_string())).collect(),
         expires,
     })
 }
 
-fn plain(value: &RawValue) -> Zeroizing<String> {
+fn value_text(value: &RawValue) -> Zeroizing<String> {
     let text = serde_json::from_str(value.get());
     Zeroizing::new(text.unwrap_or_else(|_| value.get().to_owned()))
 }
@@ -165,12 +165,12 @@ mod tests {
     #[test]
     fn what_vault_keeps_beside_a_secret_is_found() {
         let metadata = r#"{"custom_metadata": {"owner": "shop"}, "deletion_time": "2027-01-15T10:00:00Z"}"#;
-        let found = read(&format!(
+        let object = read(&format!(
             r#"{{"lease_id": "", "data": {{"data": {{}}, "metadata": {metadata}}}}}"#
         ))
         .unwrap();
-        assert_eq!(found.metadata["owner"], "shop");
-        assert_eq!(found.expires.as_deref(), Some("2027-01-15T10:00:00Z"));
+        assert_eq!(object.metadata["owner"], "shop");
+        assert_eq!(object.expires.as_deref(), Some("2027-01-15T10:00:00Z"));
     }
 
     #[test]

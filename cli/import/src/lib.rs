@@ -106,13 +106,13 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     if let Some(access) = &access {
         access.show(settings)?;
     }
-    let others = access.as_ref().map_or(0, Access::count);
-    if writes + others == 0 {
+    let access_changes = access.as_ref().map_or(0, Access::count);
+    if writes + access_changes == 0 {
         say("nothing to write: all of it is there");
         return Ok(DONE);
     }
     if !import.yes {
-        let access = if others == 0 { "" } else { ", and policies and agents" };
+        let access = if access_changes == 0 { "" } else { ", and policies and agents" };
         let secrets = counted(writes, "secret", "secrets");
         agree::to(&format!("Write {secrets}{access}?"))?;
     }

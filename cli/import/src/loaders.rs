@@ -6,11 +6,11 @@ use std::path::Path;
 
 use walkdir::WalkDir;
 
-/// Limits of the search through a project's sources.
+/// The maximum directory depth of the search through a project's sources, which the next two constants limit too.
 const DEPTH_MAX: usize = 4;
 const FILES_MAX: usize = 5_000;
 const FILE_BYTES_MAX: u64 = 256 * 1024;
-const SOURCES: [&str; 11] = [
+const SOURCE_EXTENSIONS: [&str; 11] = [
     "py", "js", "mjs", "cjs", "ts", "mts", "sh", "json", "yml", "yaml", "toml",
 ];
 const SKIPPED_FOLDERS: [&str; 6] = ["node_modules", "target", "venv", "site-packages", "dist", "build"];
@@ -22,17 +22,17 @@ const NOT_LOADED: [&str; 12] = [
 
 /// The files that one way of starting the program loads. A later file overrides an earlier one.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Order {
+pub(super) struct LoadOrder {
     pub(super) files: Vec<String>,
-    /// What loads them so, for the user.
+    /// A description of the loader that uses this order, for the user.
     pub(super) loader: String,
 }
 
 /// The sources of a project that may load `.env` files.
 pub(super) struct Project {
-    /// Path within the project, and text.
+    /// Each source file's path within the project, and its text.
     sources: Vec<(String, String)>,
-    /// The names in its top folder.
+    /// The names of the entries in the project's top directory.
     names: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Project {
             .sort_by_file_name()
             .into_iter();
         let source = |entry: walkdir::DirEntry| {
-            let is_source = SOURCES.contains(&entry.path().extension()?.to_str()?);
+            let is_source = SOURCE_EXTENSIONS.contains(&entry.path().extension()?.to_str()?);
             let is_small = entry.file_type().is_file() && entry.metadata().ok()?.len() <= FILE_BYTES_MAX;
             let text = std::fs::read_to_string(Some(entry.path()).filter(|_| is_source && is_small)?).ok()?;
             let name = entry.path().strip_prefix(folder).ok()?.to_string_lossy().into_owned();
@@ -69,8 +69,8 @@ impl Project {
     }
 
     fn source(&self, name: &str) -> &str {
-        let found = self.sources.iter().find(|(path, _)| path == name);
-        found.map_or("", |(_, text)| text)
+        let source = self.sources.iter().find(|(path, _)| path == name);
+        source.map_or("", |(_, text)| text)
     }
 
     fn uses(&self, package: &str) -> bool {
@@ -79,16 +79,16 @@ impl Project {
     }
 
     /// Returns each order in which the project loads `file` with others, the usual one first.
-    pub(super) fn orders(&self, file: &str) -> Vec<Order> {
-        let mut found = self.of_framework();
-        found.extend(self.sources.iter().flat_map(|(path, text)| of_source(path, text)));
-        if found.is_empty() {
-            found = of_modes("most loaders; check yours", &self.modes(), |mode| {
+    pub(super) fn orders(&self, file: &str) -> Vec<LoadOrder> {
+        let mut candidates = self.framework_orders();
+        candidates.extend(self.sources.iter().flat_map(|(path, text)| orders_in_source(path, text)));
+        if candidates.is_empty() {
+            candidates = orders_for_modes("most loaders; check yours", &self.modes(), |mode| {
                 [".local".to_owned(), format!(".{mode}")]
             });
         }
-        let mut orders: Vec<Order> = Vec::new();
-        for mut order in found {
+        let mut orders: Vec<LoadOrder> = Vec::new();
+        for mut order in candidates {
             order.files.retain(|name| self.names.contains(name));
             let is_new = orders.iter().all(|known| known.files != order.files);
             if is_new && order.files.iter().any(|name| name == file) {
@@ -125,22 +125,22 @@ impl Project {
     }
 
     /// Returns the `.env.*` files that none of `orders` has, although something may load them beside the moved file.
-    pub(super) fn files_without_order(&self, orders: &[Order]) -> BTreeSet<&str> {
+    pub(super) fn files_without_order(&self, orders: &[LoadOrder]) -> BTreeSet<&str> {
         let mut names = self.loadable_files();
-        let has = |order: &Order, name: &str| order.files.iter().any(|file| file == name);
+        let has = |order: &LoadOrder, name: &str| order.files.iter().any(|file| file == name);
         let has_base = orders.iter().any(|order| has(order, ".env"));
         names.retain(|name| has_base && !orders.iter().any(|order| has(order, name)));
         names
     }
 
-    fn of_framework(&self) -> Vec<Order> {
+    fn framework_orders(&self) -> Vec<LoadOrder> {
         if self.uses("next") {
             // Next.js leaves `.env.local` out of tests.
             let local = |mode: &str| if mode == "test" { ".test" } else { ".local" }.to_owned();
-            return of_modes("Next.js", &MODES, |mode| [format!(".{mode}"), local(mode)]);
+            return orders_for_modes("Next.js", &MODES, |mode| [format!(".{mode}"), local(mode)]);
         }
         match self.uses("vite") || self.uses("vitest") {
-            true => of_modes("Vite", &self.modes(), |mode| [".local".to_owned(), format!(".{mode}")]),
+            true => orders_for_modes("Vite", &self.modes(), |mode| [".local".to_owned(), format!(".{mode}")]),
             false => Vec::new(),
         }
     }
@@ -173,7 +173,7 @@ impl Project {
 }
 
 /// Returns the order for each mode: `.env`, two files with the endings of `between`, and the mode's local file.
-fn of_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2]) -> Vec<Order> {
+fn orders_for_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2]) -> Vec<LoadOrder> {
     let order = |mode: &str| {
         let endings = [String::new()]
             .into_iter()
@@ -181,7 +181,7 @@ fn of_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2])
             .chain([format!(".{mode}.local")]);
         let mut files: Vec<String> = endings.map(|ending| format!(".env{ending}")).collect();
         files.dedup();
-        Order {
+        LoadOrder {
             files,
             loader: format!("{mode}, with {loader}"),
         }
@@ -190,8 +190,8 @@ fn of_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2])
 }
 
 fn overrides(text: &str) -> bool {
-    let dense = text.replace(' ', "");
-    dense.contains("override=True") || dense.contains("override:true")
+    let compact = text.replace(' ', "");
+    compact.contains("override=True") || compact.contains("override:true")
 }
 
 /// Returns the names of `.env` files in a line.
@@ -202,8 +202,8 @@ fn env_files(line: &str) -> Vec<String> {
 }
 
 /// Returns the orders that a script for Node, or the calls of a dotenv library, spell out.
-fn of_source(path: &str, text: &str) -> Vec<Order> {
-    let order = |files| Order {
+fn orders_in_source(path: &str, text: &str) -> Vec<LoadOrder> {
+    let order = |files| LoadOrder {
         files,
         loader: format!("as in {path}"),
     };
@@ -211,7 +211,7 @@ fn of_source(path: &str, text: &str) -> Vec<Order> {
     let commands = lines
         .clone()
         .filter(|line| line.contains("--env-file") && !line.contains("symbolon "));
-    let mut orders: Vec<Order> = commands.map(env_files).map(order).collect();
+    let mut orders: Vec<LoadOrder> = commands.map(env_files).map(order).collect();
     let is_code = ![".json", ".yml", ".yaml", ".toml", ".sh"]
         .iter()
         .any(|ending| path.ends_with(ending));
@@ -226,7 +226,7 @@ fn of_source(path: &str, text: &str) -> Vec<Order> {
             named.push(".env".to_owned());
         }
         for name in named {
-            // These libraries keep what an earlier call has set, unless they are told to override it.
+            // These libraries keep what an earlier call has set, unless `override` is passed.
             if overrides(line) || line.contains("dotenv_values") {
                 files.retain(|known| *known != name);
                 files.push(name);

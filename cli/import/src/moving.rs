@@ -1,4 +1,5 @@
-//! `import --move` and `--undo`. The file changes last and at one stroke, so each key is always in it or in the cluster.
+//! `import --move` and `--undo`. The file is replaced last, atomically, so each key is always either in the file or in
+//! the cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path as FilePath;
@@ -27,10 +28,10 @@ use super::env_text::EnvText;
 use super::loaders::Project;
 use super::{Import, other_files};
 
-/// An entry in a secret's metadata: others could have seen this version.
+/// The metadata key that marks a version of a secret as one that others could have seen.
 pub const LEAKED: &str = "leaked";
-/// How references to other secret stores begin. The tool of that store replaces them in the environment.
-const OTHER_STORES: [&str; 8] = [
+/// The prefixes of references to other secret stores. The tool of that store resolves them in the environment.
+const OTHER_STORE_PREFIXES: [&str; 8] = [
     "op://",
     "vault:",
     "ref+",
@@ -40,48 +41,48 @@ const OTHER_STORES: [&str; 8] = [
     "keeper://",
     "@Microsoft.KeyVault(",
 ];
-/// How values begin that dotenvx and SOPS have encrypted.
-const ENCRYPTED: [&str; 2] = ["encrypted:", "ENC["];
-/// Shorter values are in any history by chance.
-const TELLING_BYTES: usize = 16;
+/// The prefixes of values that dotenvx and SOPS have encrypted.
+const ENCRYPTED_PREFIXES: [&str; 2] = ["encrypted:", "ENC["];
+/// The minimum length of a key that is searched for in the git history. Shorter values occur in any history by chance.
+const HISTORY_SEARCH_BYTES_MIN: usize = 16;
 
-pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Settings) -> Result<(), Error> {
+pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
     let folder = secret_path(import.to.as_deref().unwrap_or_default().trim_end_matches('/'))?;
-    let (file, forms, shown) = (
-        EnvText::read(given)?,
+    let (file, forms, file_name) = (
+        EnvText::read(env_path)?,
         scan::forms(settings)?,
-        shell_word(&printable(&given.to_string_lossy())),
+        shell_word(&printable(&env_path.to_string_lossy())),
     );
-    let has_paths = bindings::of_file(given).is_ok_and(|named| named.text.is_none())
-        && file.variables.iter().all(|one| is_everyday(one.value.as_bytes()));
+    let has_paths = bindings::of_file(env_path).is_ok_and(|named| named.text.is_none())
+        && file.variables.iter().all(|variable| is_everyday(variable.value.as_bytes()));
     let keys = if has_paths {
         Vec::new()
     } else {
         keys(&file, &import.keep, &forms, settings)?
     };
     if keys.is_empty() {
-        say(&format!("{shown} has no key to move, and stays as it is"));
-        tell_of_those_left(&file.text, &forms);
+        say(&format!("{file_name} has no key to move, and stays as it is"));
+        warn_of_remaining_keys(&file.text, &forms);
         return Ok(());
     }
-    let item = |(one, _): &(&Variable, KeyMatch)| {
+    let item = |(variable, _): &(&Variable, KeyMatch)| {
         Ok(Item::new(
-            secret_path(&format!("{folder}/{}", names::secret(&one.name)))?,
-            one.value.as_bytes(),
+            secret_path(&format!("{folder}/{}", names::secret(&variable.name)))?,
+            variable.value.as_bytes(),
         ))
     };
     let items = keys.iter().map(item).collect::<Result<Vec<_>, Error>>()?;
     check(&items)?;
-    let pairs = || keys.iter().map(|(one, _)| *one).zip(&items);
-    let lines = Vec::from_iter(pairs().map(|(one, item)| format!("{}={}", one.name, item.path)));
-    let (client, mut agreed) = (
+    let pairs = || keys.iter().map(|(variable, _)| *variable).zip(&items);
+    let lines = Vec::from_iter(pairs().map(|(variable, item)| format!("{}={}", variable.name, item.path)));
+    let (client, mut confirmed) = (
         connect_for_long(settings).await?,
-        ConfirmedReferences::of(given, settings)?,
+        ConfirmedReferences::of(env_path, settings)?,
     );
     let changes = while_waiting("comparing", compare(&client, &items)).await?;
     let mut rows = Vec::new();
-    for (((one, item), change), line) in pairs().zip(&changes).zip(&lines) {
-        if matches!(change, Change::Changed { .. }) && !agreed.consents.covers(line) {
+    for (((variable, item), change), line) in pairs().zip(&changes).zip(&lines) {
+        if matches!(change, Change::Changed { .. }) && !confirmed.consents.covers(line) {
             return Err(Error::new(
                 Code::Conflict,
                 format!(
@@ -91,12 +92,12 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
             )
             .next(format!(
                 "take another folder, add --keep {}, or replace it first: symbolon put {}",
-                one.name, item.path
+                variable.name, item.path
             )));
         }
         rows.push(
             Record::new()
-                .with("variable", one.name.as_str())
+                .with("variable", variable.name.as_str())
                 .with("reference", format!("{PREFIX}{}", item.path))
                 .with("secret", change.word()),
         );
@@ -104,168 +105,168 @@ pub(super) async fn move_keys(import: &Import, given: &FilePath, settings: &Sett
     settings.output.list(&rows, "")?;
     if history::tracks(&file.path) {
         say(&format!(
-            "warning: git tracks {shown}: everybody who uses it will need Symbolon too"
+            "warning: git tracks {file_name}: everybody who uses it will need Symbolon too"
         ));
     }
     if settings.identity.as_deref().and_then(dev_folder).is_some() {
         say("warning: this is the cluster of symbolon dev: use --undo before you delete it, or the keys are gone");
     }
     let project = Project::read(
-        given
+        env_path
             .parent()
             .filter(|folder| folder.is_dir())
             .unwrap_or(FilePath::new(".")),
     );
-    let name = given.file_name().unwrap_or_default().to_string_lossy();
+    let name = env_path.file_name().unwrap_or_default().to_string_lossy();
     let orders = project.orders(&name);
-    let unmarked = other_files::check(&client, given, &orders).await?;
+    let unmarked = other_files::check(&client, env_path, &orders).await?;
     for other in project.files_without_order(&orders) {
         say(&printable(&format!(
             "warning: the commands below leave out {other}; if a program loads it, add --env-file {other}, or its values will not apply"
         )));
     }
-    for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(one, _)| one.name.as_str()))) {
+    for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(variable, _)| variable.name.as_str()))) {
         say(&format!("warning: {}", printable(&warning)));
     }
     if !import.yes {
-        agree::to(&format!("Move {} out of {shown}?", counted(keys.len(), "key", "keys")))?;
+        agree::to(&format!("Move {} out of {file_name}?", counted(keys.len(), "key", "keys")))?;
     }
     write(&client, &items, &changes).await?;
 
     let (mut stored, mut next) = (Vec::new(), Vec::new());
-    for (((one, found), item), exposed) in keys.iter().zip(&items).zip(exposure(&file, &keys)) {
-        let opened = while_waiting("reading back", client.get(item.path.as_str(), None, "import --move")).await?;
+    for (((variable, key_match), item), exposed) in keys.iter().zip(&items).zip(exposure(&file, &keys)) {
+        let secret = while_waiting("reading back", client.get(item.path.as_str(), None, "import --move")).await?;
         stored.push(Variable::new(
-            &one.name,
-            &String::from_utf8_lossy(opened.value.expose()),
+            &variable.name,
+            &String::from_utf8_lossy(secret.value.expose()),
         ));
-        if let Some(why) = exposed {
-            mark_leaked(&client, item, opened.version).await?;
-            let (path, renewal) = (&item.path, scan::renewal(found, item.path.as_str()));
+        if let Some(reason) = exposed {
+            mark_leaked(&client, item, secret.version).await?;
+            let (path, renewal) = (&item.path, scan::renewal(key_match, item.path.as_str()));
             let then = if renewal.contains(path.as_str()) {
                 String::new()
             } else {
                 format!(", then symbolon put {path}")
             };
-            next.push(format!("{} counts as leaked, because {why}; {renewal}{then}", one.name));
+            next.push(format!("{} counts as leaked, because {reason}; {renewal}{then}", variable.name));
         }
     }
-    let first = if is_marked(&file.text) {
+    let header = if is_marked(&file.text) {
         String::new()
     } else {
         format!("{MARK}{}", file.line_end())
     };
     let text = file.with(
-        &first,
-        &Vec::from_iter(pairs().map(|(one, item)| (one, file.quoted(one, &format!("{PREFIX}{}", item.path))))),
+        &header,
+        &Vec::from_iter(pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path))))),
     );
-    bindings::of_text(&text, given)?;
-    same_variables(&file.text, &text, stored)?;
-    agreed.consents.add(lines)?;
+    bindings::of_text(&text, env_path)?;
+    check_same_variables(&file.text, &text, stored)?;
+    confirmed.consents.add(lines)?;
     for other in unmarked {
         other.write(&other.with(&format!("{MARK}{}", other.line_end()), &[]))?;
     }
-    other_files::note_values(given, &orders, settings)?;
+    other_files::note_values(env_path, &orders, settings)?;
     file.write(&text)?;
 
     say(&format!(
-        "moved {}: the program now needs symbolon run. To go back: symbolon import {shown} --undo",
+        "moved {}: the program now needs symbolon run. To go back: symbolon import {file_name} --undo",
         counted(keys.len(), "key", "keys")
     ));
-    tell_of_those_left(&text, &forms);
-    next.extend(other_files::commands(given, &orders));
+    warn_of_remaining_keys(&text, &forms);
+    next.extend(other_files::commands(env_path, &orders));
     say_next(&next);
     Ok(())
 }
 
-fn tell_of_those_left(text: &str, forms: &Forms) {
-    for left in forms.find(text, Place::Logins) {
-        let line = text.get(..left.at.start).unwrap_or_default().split('\n').count();
+fn warn_of_remaining_keys(text: &str, forms: &Forms) {
+    for key in forms.find(text, Place::Logins) {
+        let line = text.get(..key.at.start).unwrap_or_default().split('\n').count();
         say(&format!(
             "warning: line {line} still has a key ({}); if it is a comment, delete it",
-            left.kind
+            key.kind
         ));
     }
 }
 
-/// The variables that move, each with what `scan` knows about it.
+/// Returns the variables to move, each with what `scan` knows about it.
 fn keys<'a>(
     file: &'a EnvText,
     keep: &[String],
     forms: &Forms,
     settings: &Settings,
 ) -> Result<Vec<(&'a Variable, KeyMatch)>, Error> {
-    let count = |name: &String| file.variables.iter().filter(|one| one.name == *name).count();
+    let count = |name: &String| file.variables.iter().filter(|variable| variable.name == *name).count();
     if keep.iter().any(|name| count(name) == 0) {
         return Err(usage("--keep names a variable that the file does not have").next("check its spelling"));
     }
-    let (found, mut keys) = (forms.find(&file.text, Place::Logins), Vec::new());
-    for one in file
+    let (matched, mut keys) = (forms.find(&file.text, Place::Logins), Vec::new());
+    for variable in file
         .variables
         .iter()
-        .filter(|one| !one.written(&file.text).1.starts_with(PREFIX))
+        .filter(|variable| !variable.written(&file.text).1.starts_with(PREFIX))
     {
-        if ENCRYPTED.iter().any(|prefix| one.value.starts_with(prefix)) {
+        if ENCRYPTED_PREFIXES.iter().any(|prefix| variable.value.starts_with(prefix)) {
             return Err(usage(format!(
                 "{} is encrypted by another tool; nothing was changed",
-                one.name
+                variable.name
             ))
             .because("behind symbolon run, the program would get the encrypted text")
             .next("decrypt the file first (dotenvx decrypt, sops decrypt --in-place)"));
         }
-        if OTHER_STORES.iter().any(|prefix| one.value.starts_with(prefix)) {
+        if OTHER_STORE_PREFIXES.iter().any(|prefix| variable.value.starts_with(prefix)) {
             say(&format!(
                 "note: {} refers to another store, and stays; start that store's tool within symbolon run",
-                one.name
+                variable.name
             ));
             continue;
         }
-        let found = found.iter().find(|key| one.at.contains(&key.at.start));
-        let is_key = match one.written(&file.text) {
-            // A line that only puts other variables together stays, and follows their changes.
-            ("" | "\"", written) if written.contains("${") => found.is_some(),
-            _ => found.is_some() || holds_key(&one.name.replace('.', "_"), &one.value, &settings.apis),
+        let matched = matched.iter().find(|key| variable.at.contains(&key.at.start));
+        let is_key = match variable.written(&file.text) {
+            // A line that only combines other variables stays in the file, so that it follows their changes.
+            ("" | "\"", written) if written.contains("${") => matched.is_some(),
+            _ => matched.is_some() || holds_key(&variable.name.replace('.', "_"), &variable.value, &settings.apis),
         };
-        let moves = is_key && !keep.contains(&one.name);
-        file.check_meaning(one, moves, &[])?;
-        if let Some(remark) = file.remark(one, moves) {
-            say(&format!("note: {} {remark}", one.name));
+        let moves = is_key && !keep.contains(&variable.name);
+        file.check_meaning(variable, moves, &[])?;
+        if let Some(remark) = file.remark(variable, moves) {
+            say(&format!("note: {} {remark}", variable.name));
         }
-        if let Some(unset) = one.unset.as_ref().filter(|name| std::env::var_os(name).is_none()) {
+        if let Some(unset) = variable.unset.as_ref().filter(|name| std::env::var_os(name).is_none()) {
             say(&format!(
                 "warning: while {unset} is not set, {} keeps ${{{unset}}} behind symbolon run. python-dotenv, Compose and \
                  shells put nothing there: for that, write ${{{unset}:-}}",
-                one.name
+                variable.name
             ));
         }
-        if moves && count(&one.name) > 1 {
+        if moves && count(&variable.name) > 1 {
             return Err(
-                usage(format!("{} stands there several times; nothing was changed", one.name))
+                usage(format!("{} appears several times; nothing was changed", variable.name))
                     .next("keep one of its lines; most libraries take the last"),
             );
         }
-        keys.extend(moves.then(|| (one, found.cloned().unwrap_or_default())));
+        keys.extend(moves.then(|| (variable, matched.cloned().unwrap_or_default())));
     }
     Ok(keys)
 }
 
-/// For each key: why others could have seen it.
+/// Returns, for each key, the reason why others could have seen it, if there is one.
 fn exposure(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
     if history::ever_had(&file.path) {
         return vec![Some("git has had its file"); keys.len()];
     }
-    let mut all = vec![scan::others_can_read(&file.path).then_some("all users could read its file"); keys.len()];
+    let mut reasons = vec![scan::others_can_read(&file.path).then_some("all users could read its file"); keys.len()];
     if let Some(folder) = file.path.parent().filter(|folder| history::is_within_one(folder)) {
         say("looking for these keys in the history of git");
         let read = history::read(folder, history::COMMITS, |added| {
             let added = String::from_utf8_lossy(&added.text);
-            for ((_, found), why) in keys.iter().zip(&mut all) {
+            for ((_, key_match), reason) in keys.iter().zip(&mut reasons) {
                 if file
                     .text
-                    .get(found.at.clone())
-                    .is_some_and(|key| key.len() >= TELLING_BYTES && added.contains(key))
+                    .get(key_match.at.clone())
+                    .is_some_and(|key| key.len() >= HISTORY_SEARCH_BYTES_MIN && added.contains(key))
                 {
-                    *why = Some("it is in git");
+                    *reason = Some("it is in git");
                 }
             }
         });
@@ -273,7 +274,7 @@ fn exposure(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'stat
             say("warning: not all of the history could be read; symbolon scan says why");
         }
     }
-    all
+    reasons
 }
 
 async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), Error> {
@@ -284,23 +285,23 @@ async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), E
             "warning: the cluster does not note the leak: {}",
             printable(&error.message)
         )),
-        done => done.map(drop)?,
+        result => result.map(drop)?,
     }
     Ok(())
 }
 
-/// Fails unless the text with values, and the one with references to these secrets, give a program the same variables.
-fn same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
-    let by_name = |all: &[Variable]| BTreeMap::from_iter(all.iter().map(|one| (one.name.clone(), one.value.clone())));
-    let (one, mut other) = (
+/// Fails unless the text with values and the text with references to these secrets give a program the same variables.
+fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
+    let by_name = |variables: &[Variable]| BTreeMap::from_iter(variables.iter().map(|variable| (variable.name.clone(), variable.value.clone())));
+    let (expected, mut actual) = (
         by_name(&dotenv::parse_beside(with_values, Vec::new())?.0),
         by_name(&secrets),
     );
-    other.extend(by_name(&dotenv::parse_beside(with_references, secrets)?.0));
-    match one
+    actual.extend(by_name(&dotenv::parse_beside(with_references, secrets)?.0));
+    match expected
         .keys()
-        .chain(other.keys())
-        .find(|name| one.get(*name) != other.get(*name))
+        .chain(actual.keys())
+        .find(|name| expected.get(*name) != actual.get(*name))
     {
         Some(name) => Err(local(format!(
             "{name} would differ for the program, so the file stays as it was"
@@ -310,55 +311,55 @@ fn same_variables(with_values: &str, with_references: &str, secrets: Vec<Variabl
     }
 }
 
-pub(super) async fn undo(given: &FilePath, settings: &Settings) -> Result<(), Error> {
-    let (file, shown) = (EnvText::read(given)?, printable(&given.to_string_lossy()));
+pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
+    let (file, file_name) = (EnvText::read(env_path)?, printable(&env_path.to_string_lossy()));
     let references = if has_references(&file.text) {
-        let named = bindings::of_text(&file.text, given)?;
+        let named = bindings::of_text(&file.text, env_path)?;
         [named.variables, named.proxied].concat()
     } else {
         Vec::new()
     };
     if references.is_empty() {
-        say(&format!("{shown} has no references, and stays as it is"));
+        say(&format!("{file_name} has no references, and stays as it is"));
         return Ok(());
     }
-    ConfirmedReferences::of(given, settings)?.ask(references.iter().map(Binding::line))?;
+    ConfirmedReferences::of(env_path, settings)?.ask(references.iter().map(Binding::line))?;
     let (client, mut secrets) = (connect_for_long(settings).await?, Vec::new());
-    for one in &references {
-        let value = one.read(&client, "import --undo").await?;
+    for reference in &references {
+        let value = reference.read(&client, "import --undo").await?;
         let text = std::str::from_utf8(value.expose())
             .ok()
             .filter(|text| !text.contains('\0'));
         secrets.push(Variable::new(
-            &one.name,
-            text.ok_or_else(|| local(format!("{} is no text, so {shown} stays as it is", one.path)))?,
+            &reference.name,
+            text.ok_or_else(|| local(format!("{} is no text, so {file_name} stays as it is", reference.path)))?,
         ));
     }
     let changes: Vec<(&Variable, Zeroizing<String>)> = file
         .variables
         .iter()
-        .filter(|one| target(one, &file.text).is_some())
-        .filter_map(|one| {
+        .filter(|variable| target(variable, &file.text).is_some())
+        .filter_map(|variable| {
             Some((
-                one,
-                file.quoted(one, &secrets.iter().find(|secret| secret.name == one.name)?.value),
+                variable,
+                file.quoted(variable, &secrets.iter().find(|secret| secret.name == variable.name)?.value),
             ))
         })
         .collect();
     // With the mark, the same `run` keeps working.
     let mark = format!("{MARK}{}", file.line_end());
     let text = file.with(if is_marked(&file.text) { "" } else { &mark }, &changes);
-    same_variables(&text, &file.text, secrets)?;
+    check_same_variables(&text, &file.text, secrets)?;
     file.write(&text)?;
     say(&format!(
-        "{shown} has {} again; the cluster keeps its copies",
+        "{file_name} has {} again; the cluster keeps its copies",
         counted(changes.len(), "key", "keys")
     ));
     if history::tracks(&file.path) {
-        say(&format!("warning: git tracks {shown}: do not commit it like this"));
+        say(&format!("warning: git tracks {file_name}: do not commit it like this"));
     }
     if scan::others_can_read(&file.path) {
-        say(&format!("warning: all users can read it: chmod 600 {shown}"));
+        say(&format!("warning: all users can read it: chmod 600 {file_name}"));
     }
     Ok(())
 }

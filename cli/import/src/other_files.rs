@@ -1,4 +1,5 @@
-//! The other `.env` files of a project whose keys move: `run` must get them too, and read them as their loader does.
+//! Handles the other `.env` files of a project whose keys are moved. `run` must get them too, and read them as their
+//! loader does.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,11 +14,11 @@ use symbolon_settings::text::shell_word;
 use symbolon_wire::Code;
 
 use super::env_text::EnvText;
-use super::loaders::Order;
+use super::loaders::LoadOrder;
 
 /// Warns about lines that `run` may read differently. Returns the files that need the mark, because all their values look like
 /// paths of secrets (`MODEL=openai/gpt-5`) although the cluster has none of them.
-pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Result<Vec<EnvText>, Error> {
+pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]) -> Result<Vec<EnvText>, Error> {
     let names: BTreeSet<&String> = orders.iter().flat_map(|order| &order.files).collect();
     let warn = |path: &Path, error: Error| {
         let cause = error.message.trim_end_matches("; nothing was changed");
@@ -28,7 +29,7 @@ pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Re
         )));
     };
     let read = |name| {
-        let path = given.with_file_name(name);
+        let path = env_path.with_file_name(name);
         let file = EnvText::read(&path).map_err(|error| warn(&path, error)).ok()?;
         Some((path, file))
     };
@@ -44,7 +45,7 @@ pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Re
 
     let mut unmarked = Vec::new();
     for (path, file) in paths.into_iter().zip(files) {
-        if path.file_name() == given.file_name() {
+        if path.file_name() == env_path.file_name() {
             continue;
         }
         let paths = bindings::of_file(&path).ok().filter(|named| named.text.is_none());
@@ -69,11 +70,11 @@ pub(super) async fn check(client: &Client, given: &Path, orders: &[Order]) -> Re
 }
 
 /// Notes which files of the printed commands hold values, so that `run` asks before any of them opens a secret.
-pub(super) fn note_values(given: &Path, orders: &[Order], settings: &Settings) -> Result<(), Error> {
+pub(super) fn note_values(env_path: &Path, orders: &[LoadOrder], settings: &Settings) -> Result<(), Error> {
     let paths = orders
         .iter()
         .flat_map(|order| &order.files)
-        .map(|name| given.with_file_name(name));
+        .map(|name| env_path.with_file_name(name));
     let has_paths =
         |path: &PathBuf| bindings::of_file(path).is_ok_and(|named| named.text.is_none() && !named.variables.is_empty());
     paths
@@ -82,16 +83,16 @@ pub(super) fn note_values(given: &Path, orders: &[Order], settings: &Settings) -
 }
 
 /// Returns the commands that start the program from now on.
-pub(super) fn commands(given: &Path, orders: &[Order]) -> Vec<String> {
+pub(super) fn commands(env_path: &Path, orders: &[LoadOrder]) -> Vec<String> {
     let option = |path: &Path| format!("--env-file {} ", shell_word(&printable(&path.to_string_lossy())));
     if orders.iter().all(|order| order.files.len() == 1) {
-        return vec![format!("symbolon run {}-- PROGRAM", option(given))];
+        return vec![format!("symbolon run {}-- PROGRAM", option(env_path))];
     }
-    let command = |order: &Order| {
+    let command = |order: &LoadOrder| {
         let options: String = order
             .files
             .iter()
-            .map(|name| option(&given.with_file_name(name)))
+            .map(|name| option(&env_path.with_file_name(name)))
             .collect();
         format!("symbolon run {options}-- PROGRAM   # {}", printable(&order.loader))
     };

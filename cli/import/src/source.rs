@@ -1,4 +1,4 @@
-//! Secrets in files: a `.env` file, a JSON object, or a folder with a file for each.
+//! Reads secrets from files: a `.env` file, a JSON object, or a directory with one file per secret.
 
 use std::path::Path as FilePath;
 
@@ -19,43 +19,43 @@ use symbolon_wire::path::Path;
 use super::json;
 use crate::batch;
 
-/// Reads a file, a folder, or stdin if `source` is `-`.
+/// Reads a file, a directory, or stdin if `source` is `-`.
 pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<Item>, Error> {
     let folder = secret_path(to.trim_end_matches('/'))?;
     if source.is_dir() {
-        return of_folder(source, &folder);
+        return read_directory(source, &folder);
     }
     let text = text::decode(batch::read(source)?.expose()).ok_or_else(|| text::no_text(source))?;
-    of_text(&text, &folder, Letters::Kept)
+    of_text(&text, &folder, NameCase::Preserved)
 }
 
-/// Which letters the variables of a `.env` file keep.
+/// How the case of variable names in a `.env` file carries over to the names of secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Letters {
-    /// All: `http_proxy` and `HTTP_PROXY` are two secrets.
-    Kept,
-    /// None, as `put --batch` stores them: each leaves in capitals.
-    Small,
+pub(crate) enum NameCase {
+    /// The case is preserved, so `http_proxy` and `HTTP_PROXY` are two secrets.
+    Preserved,
+    /// Names become lower case, as `put --batch` stores them, and all come back as upper-case variables.
+    Lower,
 }
 
-/// The variables of a `.env` file, or the fields of a JSON object, as secrets in a folder.
-pub(crate) fn of_text(text: &str, folder: &Path, letters: Letters) -> Result<Vec<Item>, Error> {
+/// Converts the variables of a `.env` file, or the fields of a JSON object, into secrets in a folder.
+pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<Item>, Error> {
     if !text.trim_start().starts_with(['{', '[']) {
         let variables = dotenv::parse(text)?;
-        if variables.iter().any(|one| target(one, text).is_some()) {
+        if variables.iter().any(|variable| target(variable, text).is_some()) {
             return Err(
                 usage("the file has references, which would take the places of their keys")
                     .next("symbolon import FILE --move takes its new keys"),
             );
         }
-        let named = |name: &str| variables.iter().rposition(|one| one.name == name);
-        for (at, one) in variables.iter().enumerate() {
-            let name = &one.name;
-            if named(name) != Some(at) {
+        let last_index_of = |name: &str| variables.iter().rposition(|variable| variable.name == name);
+        for (index, variable) in variables.iter().enumerate() {
+            let name = &variable.name;
+            if last_index_of(name) != Some(index) {
                 say(&format!(
-                    "warning: {name} stands there several times, and the last one counts"
+                    "warning: {name} appears several times, and the last one counts"
                 ));
-            } else if one.has_sign {
+            } else if variable.has_sign {
                 say(&format!(
                     "warning: {name} holds a # without quotes. All of it is taken; for some libraries, the value ends before it"
                 ));
@@ -64,16 +64,16 @@ pub(crate) fn of_text(text: &str, folder: &Path, letters: Letters) -> Result<Vec
         let last = variables
             .iter()
             .enumerate()
-            .filter(|(at, one)| named(&one.name) == Some(*at));
+            .filter(|(index, variable)| last_index_of(&variable.name) == Some(*index));
         return last
-            .map(|(_, one)| one)
-            .map(|one| {
-                let name = match letters {
-                    Letters::Kept => names::secret(&one.name),
-                    Letters::Small => one.name.to_ascii_lowercase(),
+            .map(|(_, variable)| variable)
+            .map(|variable| {
+                let name = match case {
+                    NameCase::Preserved => names::secret(&variable.name),
+                    NameCase::Lower => variable.name.to_ascii_lowercase(),
                 };
                 let path = secret_path(&format!("{folder}/{name}"))?;
-                Ok(Item::new(path, one.value.as_bytes()))
+                Ok(Item::new(path, variable.value.as_bytes()))
             })
             .collect();
     }
@@ -87,10 +87,10 @@ pub(crate) fn of_text(text: &str, folder: &Path, letters: Letters) -> Result<Vec
         .map(|at| parse_expiry(&at).and_then(|at| at.ms().map_err(|error| error.to_string())));
     let expires_ms = expires
         .transpose()
-        .map_err(|why| usage(format!("the time at which Vault deletes it: {why}")))?;
+        .map_err(|reason| usage(format!("the time at which Vault deletes it: {reason}")))?;
     let items = object.fields.iter().map(|(name, value)| {
-        let found = secret_name(name)?;
-        let mut item = Item::new(secret_path(&format!("{folder}/{found}"))?, value.as_bytes());
+        let secret = secret_name(name)?;
+        let mut item = Item::new(secret_path(&format!("{folder}/{secret}"))?, value.as_bytes());
         item.expires_ms = expires_ms.unwrap_or_default();
         item.metadata.clone_from(&metadata);
         Ok(item)
@@ -98,32 +98,32 @@ pub(crate) fn of_text(text: &str, folder: &Path, letters: Letters) -> Result<Vec
     items.collect()
 }
 
-/// The name of the secret for a field or a file: in small letters, unless it mixes both.
+/// Returns the secret name for a field or a file. It is the name in lower case, unless the name has mixed case.
 fn secret_name(name: &str) -> Result<String, Error> {
-    let letters = |of: fn(&char) -> bool| name.chars().any(|letter| of(&letter));
+    let has_letter = |predicate: fn(&char) -> bool| name.chars().any(|letter| predicate(&letter));
     let variable = name
         .chars()
         .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    let mixed = letters(char::is_ascii_lowercase) && letters(char::is_ascii_uppercase);
-    let found = match variable && mixed {
+    let mixed = has_letter(char::is_ascii_lowercase) && has_letter(char::is_ascii_uppercase);
+    let secret = match variable && mixed {
         true => names::secret(name),
         false => name.to_ascii_lowercase(),
     };
-    match Path::parse(&found) {
-        Ok(_) if !found.contains('/') => Ok(found),
+    match Path::parse(&secret) {
+        Ok(_) if !secret.contains('/') => Ok(secret),
         Ok(_) => Err(usage(format!(
             "'{}' holds a '/'",
             symbolon_cli_common::output::printable(name)
         ))),
-        Err(bad) => Err(usage(format!(
-            "'{}' is no name of a secret: {bad}",
+        Err(error) => Err(usage(format!(
+            "'{}' is not a valid secret name: {error}",
             symbolon_cli_common::output::printable(name)
         ))),
     }
     .map_err(|error| error.next("rename it in the source"))
 }
 
-fn of_folder(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> {
+fn read_directory(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> {
     let mut items = Vec::new();
     let entries = std::fs::read_dir(source).map_err(|error| file(source, &error))?;
     let mut paths = Vec::new();
@@ -133,17 +133,17 @@ fn of_folder(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> {
     paths.sort();
     for path in paths {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        // Kubernetes keeps the files of a mounted secret in folders of such names, and links to them.
+        // Kubernetes keeps the files of a mounted secret in directories with such names, and links to them.
         if name.starts_with("..") {
             continue;
         }
         let inner = secret_path(&format!("{folder}/{}", secret_name(&name)?))?;
         let kind = std::fs::metadata(&path).map_err(|error| file(&path, &error))?;
         if kind.is_dir() {
-            items.extend(of_folder(&path, &inner)?);
+            items.extend(read_directory(&path, &inner)?);
         } else if kind.is_file() {
-            let open = std::fs::File::open(&path).map_err(|error| file(&path, &error))?;
-            let value = read_limited(open, &path.display().to_string(), VALUE_BYTES_MAX)?;
+            let reader = std::fs::File::open(&path).map_err(|error| file(&path, &error))?;
+            let value = read_limited(reader, &path.display().to_string(), VALUE_BYTES_MAX)?;
             items.push(Item::new(inner, value.expose()));
         }
     }
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn a_file_s_variables_keep_their_letters() {
         let folder = Path::parse("prod/shop").unwrap();
-        let items = of_text("STRIPE_KEY=sk\nhttp_proxy=p\nHTTP_PROXY=q\n", &folder, Letters::Kept).unwrap();
+        let items = of_text("STRIPE_KEY=sk\nhttp_proxy=p\nHTTP_PROXY=q\n", &folder, NameCase::Preserved).unwrap();
         let expected = [
             ("prod/shop/stripe_key", "sk"),
             ("prod/shop/http_proxy-", "p"),
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn a_field_s_path_depends_on_its_own_name_alone() {
         let folder = Path::parse("prod").unwrap();
-        let fields = |text: &str| of_text(text, &folder, Letters::Kept);
+        let fields = |text: &str| of_text(text, &folder, NameCase::Preserved);
         let expected = [
             ("prod/api_key", "first"),
             ("prod/api-key-", "second"),

@@ -1,4 +1,4 @@
-//! `mcp add`: keeps how a server is started, and shows its tools and what clients need.
+//! `mcp add`: stores how a server is started, lists its tools, and shows how to configure clients.
 
 use std::path::Path;
 
@@ -42,8 +42,8 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
     servers::check_name(&add.name)?;
     let name = &add.name;
     let before = servers::all(&settings.user_file)?.remove(name);
-    let mut run: Vec<String> = add.run.iter().map(|word| whole_path(word)).collect();
-    // The parser takes the mark away if no option stands before it.
+    let mut run: Vec<String> = add.run.iter().map(|word| absolute_if_path(word)).collect();
+    // The parser drops the `--` if no option precedes it.
     if run.first().is_some_and(|word| !word.starts_with('-')) {
         run.insert(0, "--".to_owned());
     }
@@ -55,18 +55,18 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
         review: before.as_ref().is_none_or(|before| before.review),
     };
     parsed(&server)?;
-    server.path = servers::folder_of(server.command());
+    server.path = servers::program_directory(server.command());
     warn_of_keys(&server, settings);
-    let mut said = String::new();
+    let mut version_note = String::new();
     if let Some(package) = Package::of(&server).filter(|package| package.version.is_none()) {
-        match package.take_newest(&mut server).await {
-            Ok(version) => said = format!(", with {} {version}", package.name),
-            Err(why) => say(&format!(
-                "warning: {why}. Its version is not pinned, so a later one will start automatically"
+        match package.pin_newest(&mut server).await {
+            Ok(version) => version_note = format!(", with {} {version}", package.name),
+            Err(reason) => say(&format!(
+                "warning: {reason}. Its version is not pinned, so a later one will start automatically"
             )),
         }
     }
-    let done = match &before {
+    let action = match &before {
         Some(before) if before.run != server.run => format!("{name} was: {}\nreplaced", shell_words(&before.run)),
         Some(_) => "replaced".to_owned(),
         None => "added".to_owned(),
@@ -74,27 +74,28 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
     match add.untried {
         true => servers::change(&settings.user_file, &[(name.clone(), Some(server))].into())?,
         false => {
-            let taken = trial::take(name, server, trial::ReviewedToolsHandling::Shown, settings).await;
-            taken.map_err(|error| {
-                error.next("mend its command; or add it as it is: symbolon mcp add --untried NAME …")
+            let result = trial::take(name, server, trial::ReviewedToolsHandling::Shown, settings).await;
+            result.map_err(|error| {
+                error.next("fix its command; or add it as it is: symbolon mcp add --untried NAME …")
             })?;
             tools::list(name, settings)?;
         }
     }
     say(&format!(
-        "{done} {name}{said}. Clients start it with `symbolon mcp serve {name}`; to write that into their settings:\n  \
+        "{action} {name}{version_note}. Clients start it with `symbolon mcp serve {name}`; to write that into their settings:\n  \
          symbolon mcp connect claude-code {name}    # or cursor, vscode, codex, gemini, claude-desktop, windsurf"
     ));
     Ok(())
 }
 
-/// A file or folder by its whole path, because clients start servers in other folders.
-fn whole_path(word: &str) -> String {
+/// Makes an argument absolute if it is the path of a file or directory, because clients start servers in other
+/// directories.
+fn absolute_if_path(word: &str) -> String {
     let path = Path::new(word);
-    // Other words are programs, packages and arguments, whatever this folder has.
-    let is_meant = word.starts_with('.') || (path.is_file() && (word.contains('/') || path.extension().is_some()));
+    // Other arguments are programs, packages and plain values, even if this directory has an entry of that name.
+    let looks_like_path = word.starts_with('.') || (path.is_file() && (word.contains('/') || path.extension().is_some()));
     match std::path::absolute(path) {
-        Ok(whole) if is_meant && path.is_relative() && path.exists() => whole.display().to_string(),
+        Ok(absolute) if looks_like_path && path.is_relative() && path.exists() => absolute.display().to_string(),
         _ => word.to_owned(),
     }
 }

@@ -11,11 +11,11 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
 use super::pins::Pins;
-use super::rules::{Texts, fits, is_sql, limit};
+use super::rules::{Patterns, matches_pattern, is_sql, limit};
 use super::seen;
 use super::servers;
 
-/// `ARGUMENT=TEXT`.
+/// A tool argument from the command line, written as `ARGUMENT=TEXT`.
 #[derive(Debug, Clone)]
 struct Argument(String, String);
 
@@ -56,7 +56,7 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     let mut server = servers::one(&settings.user_file, &allow.server)?;
     let mut rules = server.tools.take().unwrap_or_default();
     let (name, tool) = (&allow.server, &allow.tool);
-    let said = if allow.remove {
+    let message = if allow.remove {
         if rules.0.remove(tool).is_none() {
             return Err(Error::new(Code::NotFound, format!("{name} has no rule '{tool}'")).next("symbolon mcp list"));
         }
@@ -67,19 +67,19 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
             false => format!("removed the rule '{tool}' of {name}"),
         }
     } else {
-        known(allow, settings)?;
-        let mut wanted: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        check_names_exist(allow, settings)?;
+        let mut patterns: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for Argument(argument, text) in &allow.arguments {
-            wanted.entry(argument.clone()).or_default().push(text.clone());
+            patterns.entry(argument.clone()).or_default().push(text.clone());
         }
-        let wanted = wanted.into_iter().map(|(argument, texts)| (argument, Texts(texts)));
+        let patterns = patterns.into_iter().map(|(argument, texts)| (argument, Patterns(texts)));
         if allow.arguments.iter().any(|Argument(name, text)| is_sql(name, text)) {
             say(
                 "warning: no rule on its text keeps a statement from writing: functions can, and WITH … DELETE. Give the server a login \
                  that may only read",
             );
         }
-        let before = rules.0.insert(tool.clone(), wanted.collect());
+        let before = rules.0.insert(tool.clone(), patterns.collect());
         let open: Vec<&str> = rules.0.keys().map(String::as_str).collect();
         let open = format!("open in {name}, from its next start: {}", open.join(", "));
         let limits = before.iter().flatten().map(|(argument, texts)| limit(argument, texts));
@@ -90,30 +90,30 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     };
     server.tools = Some(rules);
     servers::change(&settings.user_file, &[(name.clone(), Some(server))].into())?;
-    say(&said);
+    say(&message);
     Ok(())
 }
 
-/// Refuses a rule for a tool or an argument that the server does not have.
-fn known(allow: &Allow, settings: &Settings) -> Result<(), Error> {
+/// Rejects a rule for a tool or an argument that the server does not have.
+fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     let Some(tools) = seen::of(&settings.user_file, &allow.server)? else {
         return Ok(());
     };
     let (server, tool) = (&allow.server, &allow.tool);
-    let look = format!("symbolon mcp list {server}");
-    let all = tools.seen.iter().chain(&tools.waiting);
-    let meant: Vec<&Value> = all.filter(|(name, _)| fits(tool, name)).map(|(_, tool)| tool).collect();
-    if meant.is_empty() {
-        return Err(Error::new(Code::NotFound, format!("{server} has no tool '{tool}'")).next(look));
+    let hint = format!("symbolon mcp list {server}");
+    let all_tools = tools.seen.iter().chain(&tools.waiting);
+    let matching: Vec<&Value> = all_tools.filter(|(name, _)| matches_pattern(tool, name)).map(|(_, tool)| tool).collect();
+    if matching.is_empty() {
+        return Err(Error::new(Code::NotFound, format!("{server} has no tool '{tool}'")).next(hint));
     }
-    let has = |argument: &str| {
+    let has_argument = |argument: &str| {
         let first = argument.split('.').next().unwrap_or_default();
-        let mut schemas = meant.iter().map(|tool| tool.pointer("/inputSchema/properties"));
-        schemas.any(|known| known.is_none_or(|known| known.get(first).is_some()))
+        let mut schemas = matching.iter().map(|tool| tool.pointer("/inputSchema/properties"));
+        schemas.any(|properties| properties.is_none_or(|properties| properties.get(first).is_some()))
     };
-    match allow.arguments.iter().find(|Argument(name, _)| !has(name)) {
+    match allow.arguments.iter().find(|Argument(name, _)| !has_argument(name)) {
         Some(Argument(name, _)) => {
-            Err(Error::new(Code::NotFound, format!("the tool '{tool}' has no argument '{name}'")).next(look))
+            Err(Error::new(Code::NotFound, format!("the tool '{tool}' has no argument '{name}'")).next(hint))
         }
         None => Ok(()),
     }
@@ -139,13 +139,13 @@ pub(super) fn check(check: &Check, settings: &Settings) -> Result<(), Error> {
         .arguments
         .iter()
         .map(|Argument(name, text)| (name.clone(), Value::from(text.as_str())));
-    let decided = server
+    let decision = server
         .tools
         .as_ref()
         .map_or(Ok(()), |rules| rules.check(&check.tool, &arguments.collect()));
     let pins = Pins::of(settings.user_file.clone(), &check.server, server.review)?;
-    let decided = decided.and_then(|()| pins.check(&check.tool));
-    decided.map_err(|why| Error::new(Code::Denied, format!("refused: {why}")).next("symbolon mcp allow --help"))?;
+    let decision = decision.and_then(|()| pins.check(&check.tool));
+    decision.map_err(|reason| Error::new(Code::Denied, format!("refused: {reason}")).next("symbolon mcp allow --help"))?;
     say("allowed");
     Ok(())
 }

@@ -11,41 +11,42 @@ use symbolon_scan::known_places::{IN_HOMES, IN_PROJECTS};
 use super::json::Json;
 use super::toml::Toml;
 
-/// The variables that a client's settings give a server of ours: many need more than a key.
+/// Returns the variables that a client's settings pass to a server that symbolon starts. Many servers need more than a
+/// key.
 pub(super) fn variables_of(server: &str) -> Vec<(String, String)> {
     let files = files().unwrap_or_default();
     let entries = files
         .iter()
         .filter_map(|path| read(path).ok())
         .flat_map(|file| file.entries());
-    let own = ["mcp", "serve", server].map(str::to_owned);
-    let mut found = entries.filter(|entry| entry.command.ends_with(&own) && !entry.variables.is_empty());
-    found.next().map(|entry| entry.variables).unwrap_or_default()
+    let serve_arguments = ["mcp", "serve", server].map(str::to_owned);
+    let mut matching = entries.filter(|entry| entry.command.ends_with(&serve_arguments) && !entry.variables.is_empty());
+    matching.next().map(|entry| entry.variables).unwrap_or_default()
 }
 
-/// The files of clients that exist on this machine, the user's own first.
+/// Returns the clients' settings files that exist on this machine, those in the home directory first.
 pub(super) fn files() -> Result<Vec<PathBuf>, Error> {
-    let here = std::env::current_dir().map_err(|error| local(format!("the current folder: {error}")))?;
+    let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
     let home = home();
     let in_home = home.iter().flat_map(|home| IN_HOMES.map(|name| home.join(name)));
-    let mut found: Vec<PathBuf> = in_home.chain(IN_PROJECTS.map(|name| here.join(name))).collect();
+    let mut paths: Vec<PathBuf> = in_home.chain(IN_PROJECTS.map(|name| current_dir.join(name))).collect();
     let mut seen = BTreeSet::new();
-    found.retain(|path| path.is_file() && seen.insert(path.clone()));
-    Ok(found)
+    paths.retain(|path| path.is_file() && seen.insert(path.clone()));
+    Ok(paths)
 }
 
-/// A client's settings, of which only the servers' own entries change.
+/// A client's settings file. Edits change only the entries of servers, and leave the rest as it is.
 pub(super) trait Document {
-    /// The servers that the client starts itself.
+    /// Returns the local servers, which the client starts itself.
     fn entries(&self) -> Vec<Entry>;
 
-    /// The servers that run elsewhere.
+    /// Returns the remote servers.
     fn remote(&self) -> Vec<Remote>;
 
-    /// Lets an entry, by its place among all, start this command, without these variables.
-    fn replace(&mut self, at: usize, command: &[String], taken: &[String]);
+    /// Replaces the command of the entry at this index of `entries()`, and removes the given variables from it.
+    fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]);
 
-    /// The command of a server under this key, if there is one of this name; empty for a server elsewhere.
+    /// Returns the command of the named server under this key, if it exists. The command of a remote server is empty.
     fn command(&self, key: &str, name: &str) -> Option<Vec<String>>;
 
     /// Adds a server under this key, with these variables.
@@ -57,105 +58,106 @@ pub(super) trait Document {
     fn text(&self) -> String;
 }
 
-/// A server that a client starts.
+/// The entry of a local server in a client's settings.
 #[derive(PartialEq)]
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) command: Vec<String>,
     pub(super) variables: Vec<(String, String)>,
-    /// Where it starts, if its settings say so.
+    /// The server's working directory, if the settings name one.
     pub(super) folder: Option<String>,
 }
 
 impl Entry {
-    /// These variables as the client gives them, with values of its own in place of `${NAME}`.
-    pub(super) fn completed(variables: &[(String, String)]) -> Vec<(String, String)> {
+    /// Returns the variables with each `${NAME}` expanded, as the client would pass them.
+    pub(super) fn expand_references(variables: &[(String, String)]) -> Vec<(String, String)> {
         variables
             .iter()
-            .map(|(name, value)| (name.clone(), completed(value)))
+            .map(|(name, value)| (name.clone(), expand_references(value)))
             .collect()
     }
 }
 
-/// A value with our own variables in place of references; what only the client knows stays as it is.
-fn completed(value: &str) -> String {
-    let known = |name: &str| std::env::var(name.trim_start_matches("env:")).ok();
-    if let Some(found) = value
+/// Expands references to this process's environment variables. References that only the client can resolve stay
+/// unchanged.
+fn expand_references(value: &str) -> String {
+    let lookup = |name: &str| std::env::var(name.trim_start_matches("env:")).ok();
+    if let Some(expansion) = value
         .strip_prefix('$')
         .filter(|name| !name.starts_with('{'))
-        .and_then(known)
+        .and_then(lookup)
     {
-        return found;
+        return expansion;
     }
     let (mut text, mut rest) = (String::new(), value);
     while let Some((before, after)) = rest.split_once("${") {
-        let Some((name, behind)) = after.split_once('}') else {
+        let Some((name, remainder)) = after.split_once('}') else {
             break;
         };
         let (name, default) = name
             .split_once(":-")
             .map_or((name, None), |(name, default)| (name, Some(default)));
         text.push_str(before);
-        match known(name).or_else(|| default.map(str::to_owned)) {
-            Some(found) => text.push_str(&found),
+        match lookup(name).or_else(|| default.map(str::to_owned)) {
+            Some(expansion) => text.push_str(&expansion),
             None => text.push_str(&format!("${{{name}}}")),
         }
-        rest = behind;
+        rest = remainder;
     }
     text + rest
 }
 
-/// A server elsewhere.
+/// A remote server in a client's settings.
 pub(super) struct Remote {
     pub(super) name: String,
     pub(super) url: String,
-    /// Fields of its requests, in which logins are.
+    /// The HTTP headers of its requests, which may contain credentials.
     pub(super) fields: Vec<(String, String)>,
 }
 
 pub(super) fn read(path: &Path) -> Result<Box<dyn Document>, Error> {
-    of_text(path, &symbolon_settings::text::read(path)?)
+    parse_document(path, &symbolon_settings::text::read(path)?)
 }
 
 /// Reads settings that may be missing or empty, as before a client's first server.
 pub(super) fn read_or_new(path: &Path) -> Result<Box<dyn Document>, Error> {
     match path.exists() {
         true => read(path),
-        false => of_text(path, ""),
+        false => parse_document(path, ""),
     }
 }
 
-fn of_text(path: &Path, text: &str) -> Result<Box<dyn Document>, Error> {
+fn parse_document(path: &Path, text: &str) -> Result<Box<dyn Document>, Error> {
     // The parsers' messages could quote a key.
-    let wrong = |format: &str, at: usize| {
-        let line = text.get(..at).unwrap_or_default().matches('\n').count() + 1;
-        local(format!("{} is no valid {format}: line {line}", path.display())).next("correct it, or name other files")
+    let syntax_error = |format: &str, offset: usize| {
+        let line = text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
+        local(format!("{} is not valid {format}: line {line}", path.display())).next("correct it, or name other files")
     };
     if path.extension().is_some_and(|extension| extension == "toml") {
         return match Toml::parse(text) {
             Ok(toml) => Ok(Box::new(toml)),
-            Err(at) => Err(wrong("TOML", at)),
+            Err(offset) => Err(syntax_error("TOML", offset)),
         };
     }
     match Json::parse(if text.trim().is_empty() { "{\n}\n" } else { text }) {
         Ok(json) => Ok(Box::new(json)),
-        Err(at) => Err(wrong("JSON", at)),
+        Err(offset) => Err(syntax_error("JSON", offset)),
     }
 }
 
 /// The byte-order mark of UTF-8.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Replaces a client's file, which keeps its readers and its byte-order mark.
+/// Replaces a client's file, and preserves its permissions and its byte-order mark.
 pub(super) fn write(path: &Path, text: &str) -> Result<(), Error> {
-    let now = std::fs::metadata(path).map(|now| now.permissions().mode() & 0o777);
-    let readers = now.map_or(Readers::Owner, Readers::Same);
-    let has_mark = std::fs::read(path).is_ok_and(|before| before.starts_with(MARK));
-    let mark = if has_mark { MARK } else { b"" };
+    let mode = std::fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o777);
+    let readers = mode.map_or(Readers::Owner, Readers::Same);
+    let has_mark = std::fs::read(path).is_ok_and(|before| before.starts_with(BYTE_ORDER_MARK));
+    let mark = if has_mark { BYTE_ORDER_MARK } else { b"" };
     replace_file(path, &[mark, text.as_bytes()].concat(), readers)
 }
 
-/// Whether a file is that of a project, which may have other users.
+/// Returns whether a file belongs to a project, and may therefore have other users.
 pub(super) fn is_shared(path: &Path) -> bool {
     let Ok(path) = std::path::absolute(path) else {
         return false;
@@ -164,15 +166,16 @@ pub(super) fn is_shared(path: &Path) -> bool {
     !is_own && IN_PROJECTS.iter().any(|name| path.ends_with(name))
 }
 
-/// How a client with this file starts a server of ours. Projects are for other machines too. Clients with windows may have no
-/// `PATH`, and others pass on few variables, so that a configuration in an unusual place is named.
-pub(super) fn command(place: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
+/// Returns the command with which the client that owns this file starts a server through symbolon. A project's file
+/// must work on other machines too. Other files get absolute paths, because GUI clients may have no `PATH`, and other
+/// clients pass on too few variables to find a configuration in an unusual place.
+pub(super) fn command(settings_file: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
     let mut command = vec!["symbolon".to_owned()];
-    if !is_shared(place) {
+    if !is_shared(settings_file) {
         let program = std::env::current_exe().map_err(|error| local(format!("this program's own path: {error}")))?;
         command = vec![program.display().to_string()];
-        let usual = home().map(|home| home.join(".config/symbolon/config.toml"));
-        if usual.as_ref() != Some(&settings.user_file) {
+        let default_config = home().map(|home| home.join(".config/symbolon/config.toml"));
+        if default_config.as_ref() != Some(&settings.user_file) {
             command.extend(["--config".to_owned(), settings.user_file.display().to_string()]);
         }
     }
@@ -180,8 +183,8 @@ pub(super) fn command(place: &Path, server: &str, settings: &Settings) -> Result
     Ok(command)
 }
 
-/// Whether a client starts a server of ours with this command.
-pub(super) fn is_ours(command: &[String]) -> bool {
+/// Returns whether this command starts a server through `symbolon mcp serve`.
+pub(super) fn is_serve_command(command: &[String]) -> bool {
     matches!(command, [_, .., mcp, serve, _] if mcp == "mcp" && serve == "serve")
 }
 

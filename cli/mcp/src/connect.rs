@@ -9,10 +9,10 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::{Settings, home};
 use symbolon_scan::known_places::{ANTIGRAVITY, CLINE, ROO_CODE};
 
-use super::client::{command, is_ours, read_or_new, variables_of, write};
+use super::client::{command, is_serve_command, read_or_new, variables_of, write};
 use symbolon_proxy::forms::named::is_reference;
 
-use super::keys::given;
+use super::keys::delivery;
 use super::servers;
 
 #[derive(Debug, Args)]
@@ -52,8 +52,9 @@ enum Client {
 }
 
 impl Client {
-    /// Its settings in the user's home, and the key of its servers there.
-    fn place(self) -> (&'static str, &'static str) {
+    /// Returns the path of the client's settings in the user's home directory, and the key under which they list
+    /// servers.
+    fn settings_location(self) -> (&'static str, &'static str) {
         match self {
             Self::Antigravity => (ANTIGRAVITY, "mcpServers"),
             Self::ClaudeCode => (".claude.json", "mcpServers"),
@@ -73,15 +74,15 @@ impl Client {
 }
 
 pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Error> {
-    let (file, key) = connect.client.place();
+    let (file, key) = connect.client.settings_location();
     let home = home().ok_or_else(|| local("HOME is not set"))?;
     let path: PathBuf = home.join(file);
     let mut document = read_or_new(&path)?;
     let names: Vec<String> = match connect.servers.as_slice() {
-        // Also those that symbolon has forgotten.
+        // Include servers that are no longer in `mcp.toml`.
         [] if connect.remove => {
-            let own = document.entries().into_iter().filter(|entry| is_ours(&entry.command));
-            own.filter_map(|mut entry| entry.command.pop()).collect()
+            let managed = document.entries().into_iter().filter(|entry| is_serve_command(&entry.command));
+            managed.filter_map(|mut entry| entry.command.pop()).collect()
         }
         [] => servers::all(&settings.user_file)?.into_keys().collect(),
         named => named.to_vec(),
@@ -91,27 +92,27 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
     }
     let mut rows = Vec::new();
     for name in &names {
-        let new = command(&path, name, settings)?;
-        // Codex takes no other letters.
+        let new_command = command(&path, name, settings)?;
+        // Codex does not accept dots in names.
         let entry = &match connect.client {
             Client::Codex => name.replace('.', "-"),
             _ => name.clone(),
         };
-        let now = document.command(key, entry);
-        let ours = now.as_ref().is_some_and(|now| is_ours(now) && now.last() == Some(name));
+        let existing = document.command(key, entry);
+        let is_managed = existing.as_ref().is_some_and(|existing| is_serve_command(existing) && existing.last() == Some(name));
         if connect.remove {
-            if ours {
+            if is_managed {
                 document.remove(key, entry);
                 rows.push((name, "removed"));
             }
             continue;
         }
         servers::one(&settings.user_file, name)?;
-        match now {
-            Some(_) if ours => {}
-            Some(now) => {
-                let next = match now.is_empty() {
-                    // It runs elsewhere.
+        match existing {
+            Some(_) if is_managed => {}
+            Some(existing) => {
+                let next = match existing.is_empty() {
+                    // The existing entry is a remote server.
                     true => "Remove it there, and run this again",
                     false => "symbolon mcp import takes its keys; or remove it there first",
                 };
@@ -121,16 +122,17 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
                 ));
             }
             None => {
-                // Settings that another client has already; neither keys, nor references that only that client understands.
-                let (left, plain): (Vec<_>, Vec<_>) = variables_of(name).into_iter().partition(|(variable, value)| {
-                    is_reference(value) || given(variable, value, &settings.apis).is_some()
+                // Copy the variables that another client already sets, except for keys and for references that only
+                // that client understands.
+                let (skipped, copied): (Vec<_>, Vec<_>) = variables_of(name).into_iter().partition(|(variable, value)| {
+                    is_reference(value) || delivery(variable, value, &settings.apis).is_some()
                 });
-                for (variable, _) in left {
+                for (variable, _) in skipped {
                     say(&format!(
                         "warning: {name} may also need {variable}, which stays with the other client: set it here, too"
                     ));
                 }
-                document.add(key, entry, &new, &plain)?;
+                document.add(key, entry, &new_command, &copied)?;
                 rows.push((name, "added"));
             }
         }

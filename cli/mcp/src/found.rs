@@ -1,4 +1,4 @@
-//! A server in a client's settings whose keys leave them: where the keys go, and how symbolon starts it.
+//! Plans the import of a server from a client's settings: where its keys are stored, and how symbolon starts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,23 +23,23 @@ use super::package::{self, Package, without_version};
 use super::serve::{is_container, parsed};
 use super::servers::{self, Server};
 
-/// How settings name this machine.
-const HERE: [&str; 2] = ["localhost", "127.0.0.1"];
+/// The host names that refer to this machine.
+const LOCAL_HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
 
-/// A key in a client's settings.
+/// An API key or password found in a client's settings.
 pub(super) struct Key {
     pub(super) variable: String,
     pub(super) value: Zeroizing<String>,
-    pub(super) given: KeyDelivery,
-    /// If it is in the server's command: which word, and where in it.
+    pub(super) delivery: KeyDelivery,
+    /// For a key in the server's command: the index of the argument, and the byte range within it.
     pub(super) word: Option<(usize, Range<usize>)>,
     pub(super) path: Path,
 }
 
 impl Key {
-    /// Where a server that is known has this key.
-    fn place_in(&self, server: &Server) -> Option<Path> {
-        let name = match &self.given {
+    /// Returns the secret path from which an already registered server reads this key.
+    fn registered_path(&self, server: &Server) -> Option<Path> {
+        let name = match &self.delivery {
             KeyDelivery::Proxy(api) => api,
             KeyDelivery::Variable => &self.variable,
         };
@@ -49,72 +49,74 @@ impl Key {
     }
 }
 
-/// A server whose keys leave a file.
+/// A server whose keys will be moved out of a client's settings file.
 pub(super) struct ServerToImport {
     pub(super) file: PathBuf,
-    /// As the file has it.
+    /// The server's entry in the file.
     pub(super) entry: Entry,
-    /// As symbolon knows it.
+    /// The name under which symbolon registers the server.
     pub(super) name: String,
-    /// Another server of the same name, whose limits it gets.
-    pub(super) like: Option<String>,
+    /// The original name, if the server was renamed. It inherits the tool rules of the server with that name.
+    pub(super) original_name: Option<String>,
     pub(super) keys: Vec<Key>,
 }
 
-/// Gives a server another name if this user has one with this name and other keys, as in another project: it would get these.
-pub(super) async fn renamed(
+/// Renames each server for which this user already has one with the same name but different keys, for example in
+/// another project. Otherwise the existing server would get the new keys.
+pub(super) async fn rename_on_conflict(
     client: &Client,
     folder: &Path,
-    found: &mut [ServerToImport],
+    servers: &mut [ServerToImport],
     known: &BTreeMap<String, Server>,
 ) -> Result<(), Error> {
-    for at in 0..found.len() {
-        let (earlier, rest) = found.split_at_mut(at);
-        let Some((one, later)) = rest.split_first_mut() else {
+    for index in 0..servers.len() {
+        let (earlier, rest) = servers.split_at_mut(index);
+        let Some((imported, later)) = rest.split_first_mut() else {
             break;
         };
-        let name = one.name.clone();
+        let name = imported.name.clone();
         for number in 2.. {
             let others = earlier.iter().chain(later.iter());
             let is_free = !others
                 .clone()
-                .any(|other| other.name == one.name && !other.is_same(one));
-            let is_own = match known.get(&one.name) {
-                Some(server) => !holds_others(client, one, Some(server)).await?,
+                .any(|other| other.name == imported.name && !other.is_same(imported));
+            let is_own = match known.get(&imported.name) {
+                Some(server) => !has_conflicting_values(client, imported, Some(server)).await?,
                 None => true,
             };
             if is_free && is_own {
-                // Its keys are where it has them.
-                for key in one.keys.iter_mut() {
-                    if let Some(place) = known.get(&one.name).and_then(|server| key.place_in(server)) {
+                // Keep the paths from which the registered server reads its keys.
+                for key in imported.keys.iter_mut() {
+                    if let Some(place) = known.get(&imported.name).and_then(|server| key.registered_path(server)) {
                         key.path = place;
                     }
                 }
                 break;
             }
-            one.name = format!("{name}-{number}");
-            one.settle(folder, 1)?;
+            imported.name = format!("{name}-{number}");
+            imported.assign_paths(folder, 1)?;
         }
-        if one.name != name {
+        if imported.name != name {
             say(&format!(
                 "{}: {name} is {} here, because another server {name} has other keys. It gets the same limits. If its key was \
                  only replaced, store that with symbolon put instead (symbolon mcp list names the path)",
-                one.file.display(),
-                one.name
+                imported.file.display(),
+                imported.name
             ));
-            one.like = Some(name);
+            imported.original_name = Some(name);
         }
     }
     Ok(())
 }
 
-/// Whether other values than these keys are where they would go, or where this server has its own.
-async fn holds_others(client: &Client, one: &ServerToImport, server: Option<&Server>) -> Result<bool, Error> {
-    let items: Vec<Item> = one
+/// Returns whether different values are stored at the target paths of these keys, or at the paths that `server` already
+/// uses.
+async fn has_conflicting_values(client: &Client, imported: &ServerToImport, server: Option<&Server>) -> Result<bool, Error> {
+    let items: Vec<Item> = imported
         .keys
         .iter()
         .map(|key| {
-            let known = server.and_then(|server| key.place_in(server));
+            let known = server.and_then(|server| key.registered_path(server));
             Item::new(known.unwrap_or_else(|| key.path.clone()), key.value.as_bytes())
         })
         .collect();
@@ -122,21 +124,21 @@ async fn holds_others(client: &Client, one: &ServerToImport, server: Option<&Ser
     Ok(changes.iter().any(|change| matches!(change, Change::Changed { .. })))
 }
 
-/// Gives servers that this user has not had before folders of their own, where a colleague's keys are in the first one: theirs would be
-/// replaced, and their agents act as this user.
-pub(super) async fn apart(
+/// Chooses a separate folder for each new server whose default folder already holds a colleague's keys. Otherwise those
+/// keys would be replaced, and the colleague's agents would act as this user.
+pub(super) async fn choose_free_folders(
     client: &Client,
     folder: &Path,
-    found: &mut [ServerToImport],
+    servers: &mut [ServerToImport],
     known: &BTreeMap<String, Server>,
 ) -> Result<(), Error> {
-    for one in found.iter_mut().filter(|one| !known.contains_key(&one.name)) {
+    for imported in servers.iter_mut().filter(|imported| !known.contains_key(&imported.name)) {
         for number in 1.. {
-            one.settle(folder, number)?;
-            if !holds_others(client, one, None).await? {
+            imported.assign_paths(folder, number)?;
+            if !has_conflicting_values(client, imported, None).await? {
                 break;
             }
-            if let (1, Some(key)) = (number, one.keys.first()) {
+            if let (1, Some(key)) = (number, imported.keys.first()) {
                 say(&format!(
                     "{} holds another key, perhaps a colleague's: it stays",
                     key.path
@@ -147,50 +149,50 @@ pub(super) async fn apart(
     Ok(())
 }
 
-/// The keys in a server's variables and words. Their paths follow when the server has a name.
-pub(super) fn wanted(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
-    let key = |variable: &str, value: &str, given, word| Key {
+/// Finds the keys in a server's variables and arguments. Their paths are assigned later, once the server has a name.
+pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
+    let key = |variable: &str, value: &str, delivery, word| Key {
         variable: variable.to_owned(),
         value: Zeroizing::new(value.to_owned()),
-        given,
+        delivery,
         word,
         path: folder.clone(),
     };
-    let mut found = Vec::new();
+    let mut found_keys = Vec::new();
     for (name, value) in &entry.variables {
-        match keys::given(name, value, apis) {
+        match keys::delivery(name, value, apis) {
             None => {}
-            // The proxy does not reach into containers, and the key of one's own GitLab is not for gitlab.com.
+            // The proxy does not reach into containers, and the key of a self-hosted GitLab is not for gitlab.com.
             Some(KeyDelivery::Proxy(api))
                 if is_container(&entry.command)
-                    || is_elsewhere(&api, name, entry, apis)
-                    || found.iter().any(|other: &Key| {
-                        other.given == KeyDelivery::Proxy(api.clone()) && *other.value != *value
+                    || names_other_host(&api, name, entry, apis)
+                    || found_keys.iter().any(|other: &Key| {
+                        other.delivery == KeyDelivery::Proxy(api.clone()) && *other.value != *value
                     }) =>
             {
-                found.push(key(name, value, KeyDelivery::Variable, None))
+                found_keys.push(key(name, value, KeyDelivery::Variable, None))
             }
-            Some(given) => found.push(key(name, value, given, None)),
+            Some(delivery) => found_keys.push(key(name, value, delivery, None)),
         }
     }
-    for (at, [previous, word]) in entry.command.array_windows().enumerate() {
+    for (index, [previous, word]) in entry.command.array_windows().enumerate() {
         for mut in_word in keys::in_word(previous, word, apis) {
             while entry.variables.iter().any(|(name, _)| *name == in_word.variable)
-                || found.iter().any(|key: &Key| key.variable == in_word.variable)
+                || found_keys.iter().any(|key: &Key| key.variable == in_word.variable)
             {
                 in_word.variable.push_str("_2");
             }
             let value = word.get(in_word.place.clone()).unwrap_or_default();
-            let word = Some((at + 1, in_word.place));
-            found.push(key(&in_word.variable, value, KeyDelivery::Variable, word));
+            let word = Some((index + 1, in_word.place));
+            found_keys.push(key(&in_word.variable, value, KeyDelivery::Variable, word));
         }
     }
-    found
+    found_keys
 }
 
-/// Whether a server understands a word without its client: it completes variables of its own by itself, as `mcp-remote` does,
-/// or as a shell.
-pub(super) fn completes(entry: &Entry, word: &str) -> bool {
+/// Returns whether an argument works without expansion by the client. A server can expand its own variables, as
+/// `mcp-remote` and shells do.
+pub(super) fn works_without_client(entry: &Entry, word: &str) -> bool {
     let is_shell = package::program(&entry.command).is_some_and(|(_, program)| program.ends_with("sh"));
     let is_variable = |after: &str| after.starts_with(|first: char| first.is_ascii_uppercase());
     if word.contains("{env:") || word.contains("{file:") || !is_shell && word.split('$').skip(1).any(is_variable) {
@@ -203,24 +205,24 @@ pub(super) fn completes(entry: &Entry, word: &str) -> bool {
     references.all(|name| entry.variables.iter().any(|(own, _)| own == name))
 }
 
-/// Whether the settings beside a key name another host than those of its API: in variables such as `GITLAB_API_URL`, or in
-/// options such as `--gh-host`.
-fn is_elsewhere(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
+/// Returns whether the settings next to a key name a host other than those of its API, in variables such as
+/// `GITLAB_API_URL` or in options such as `--gh-host`.
+fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
     let service = format!("{api}=x")
         .parse()
         .ok()
-        .and_then(|wanted| apis.find(&wanted).ok());
-    // Who is meant by the first part of a name; some servers speak to several vendors with one setting.
-    const SAME: [[&str; 2]; 3] = [["GITHUB", "GH"], ["GITLAB", "GL"], ["GEMINI", "GOOGLE"]];
-    const ANY: [&str; 7] = ["LLM", "AI", "MODEL", "API", "BASE", "CHAT", "EMBEDDING"];
+        .and_then(|spec| apis.find(&spec).ok());
+    // The first part of a variable's name identifies the vendor. Some servers use one setting for several vendors.
+    const VENDOR_ALIASES: [[&str; 2]; 3] = [["GITHUB", "GH"], ["GITLAB", "GL"], ["GEMINI", "GOOGLE"]];
+    const GENERIC_PREFIXES: [&str; 7] = ["LLM", "AI", "MODEL", "API", "BASE", "CHAT", "EMBEDDING"];
     let vendor = key.split('_').next().unwrap_or_default();
-    let is_meant = |name: &str| {
+    let applies_to_key = |name: &str| {
         let first = name.split('_').next().unwrap_or_default();
         first == vendor
-            || ANY.contains(&first)
-            || SAME.iter().any(|both| both.contains(&vendor) && both.contains(&first))
+            || GENERIC_PREFIXES.contains(&first)
+            || VENDOR_ALIASES.iter().any(|both| both.contains(&vendor) && both.contains(&first))
     };
-    let is_other = |value: &str| {
+    let is_other_host = |value: &str| {
         let (is_url, rest) = value.split_once("://").map_or((false, value), |(_, rest)| (true, rest));
         let host = rest.split(['/', ':']).next().unwrap_or_default();
         let is_host = is_url || host.contains('.') && !host.contains([' ', '@', ',']) && !host.starts_with(['.', '-']);
@@ -239,13 +241,14 @@ fn is_elsewhere(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
         let joined = value.split_once('=').filter(|(name, _)| name.starts_with('-'));
         joined.or_else(|| option.starts_with('-').then_some((option.as_str(), value.as_str())))
     });
-    variables.any(|(name, value)| is_meant(name) && (value.contains("://") || names_host(name)) && is_other(value))
-        || options.any(|(name, value)| names_host(name) && is_other(value))
+    variables.any(|(name, value)| applies_to_key(name) && (value.contains("://") || names_host(name)) && is_other_host(value))
+        || options.any(|(name, value)| names_host(name) && is_other_host(value))
 }
 
 impl ServerToImport {
-    /// Sets where its keys go: the folder of that number for servers of its name.
-    pub(super) fn settle(&mut self, folder: &Path, number: u32) -> Result<(), Error> {
+    /// Assigns the secret paths of the keys. They go into a folder named after the server, with `number` as a suffix
+    /// unless it is 1.
+    pub(super) fn assign_paths(&mut self, folder: &Path, number: u32) -> Result<(), Error> {
         let name = match number {
             1 => self.name.to_ascii_lowercase(),
             number => format!("{}-{number}", self.name.to_ascii_lowercase()),
@@ -256,10 +259,10 @@ impl ServerToImport {
         Ok(())
     }
 
-    /// Whether both can be one server, as of two clients.
+    /// Returns whether both entries describe the same server, for example in two clients.
     fn is_same(&self, other: &Self) -> bool {
-        let keys = |found: &Self| -> Vec<(String, String)> {
-            let keys = found.keys.iter();
+        let keys = |server: &Self| -> Vec<(String, String)> {
+            let keys = server.keys.iter();
             keys.map(|key| (key.variable.clone(), key.value.to_string())).collect()
         };
         self.entry.command == other.entry.command
@@ -267,23 +270,24 @@ impl ServerToImport {
             && self.other_variables() == other.other_variables()
     }
 
-    /// The entry's name, with a number if another server has it. Clients with the same server and keys share one.
-    pub(super) fn free_name(&self, found: &[Self], known: &BTreeMap<String, Server>) -> String {
-        let plain = |letter: char| match letter.is_ascii_alphanumeric() || "-_.".contains(letter) {
+    /// Returns the entry's name, with a number appended if another server has it. Clients with the same server and keys
+    /// share one name.
+    pub(super) fn free_name(&self, servers: &[Self], known: &BTreeMap<String, Server>) -> String {
+        let sanitize = |letter: char| match letter.is_ascii_alphanumeric() || "-_.".contains(letter) {
             true => letter,
             false => '-',
         };
-        let name: String = self.entry.name.chars().map(plain).collect();
+        let name: String = self.entry.name.chars().map(sanitize).collect();
         let name = match name.trim_start_matches(|first: char| !first.is_ascii_alphanumeric()) {
             "" => "server",
             name => name,
         };
         let is_free = |candidate: &String| {
-            let other = found.iter().find(|other| other.name.eq_ignore_ascii_case(candidate));
+            let other = servers.iter().find(|other| other.name.eq_ignore_ascii_case(candidate));
             let known = || known.iter().find(|(name, _)| name.eq_ignore_ascii_case(candidate));
             match other {
                 Some(other) => other.is_same(self),
-                // Such as a file that was restored.
+                // This happens, for example, if the file was restored from a backup.
                 None => known().is_none_or(|(name, server)| {
                     name == candidate && without_version(server.command()) == without_version(&self.command())
                 }),
@@ -294,19 +298,20 @@ impl ServerToImport {
         names.find(is_free).unwrap_or_default()
     }
 
-    /// The variables that stay in the file.
+    /// Returns the variables that stay in the file.
     pub(super) fn other_variables(&self) -> Vec<(String, String)> {
         let is_taken = |name: &String| self.keys.iter().any(|key| key.variable == *name);
-        let all = self.entry.variables.iter().filter(|(name, _)| !is_taken(name));
-        Entry::completed(&all.cloned().collect::<Vec<_>>())
+        let remaining = self.entry.variables.iter().filter(|(name, _)| !is_taken(name));
+        Entry::expand_references(&remaining.cloned().collect::<Vec<_>>())
     }
 
-    /// The ports of this machine that its settings name, which it does not reach from a network of its own.
-    fn ports_here(&self) -> BTreeSet<String> {
+    /// Returns the local `host:port` addresses in the server's settings, which it cannot reach from its own network
+    /// namespace.
+    fn local_addresses(&self) -> BTreeSet<String> {
         let values = self.entry.variables.iter().map(|(_, value)| value);
         let texts = values.chain(&self.entry.command);
         let places = texts.flat_map(|text| {
-            HERE.into_iter().flat_map(move |host| {
+            LOCAL_HOSTS.into_iter().flat_map(move |host| {
                 text.split(host).skip(1).filter_map(move |after| {
                     let after = after.strip_prefix(':')?;
                     let end = after.find(|letter: char| !letter.is_ascii_digit());
@@ -316,27 +321,28 @@ impl ServerToImport {
             })
         });
         // `DB_HOST=localhost` with `DB_PORT=5432`.
-        let all = &self.entry.variables;
-        let apart = all
+        let variables = &self.entry.variables;
+        let from_variable_pairs = variables
             .iter()
-            .filter(|(_, value)| HERE.contains(&value.as_str()))
+            .filter(|(_, value)| LOCAL_HOSTS.contains(&value.as_str()))
             .flat_map(|(name, host)| {
-                let begin = name.trim_end_matches(|letter: char| letter != '_');
-                let ports = all.iter().filter(move |(other, port)| {
-                    other.strip_prefix(begin).is_some_and(|rest| rest.ends_with("PORT")) && port.parse::<u16>().is_ok()
+                let prefix = name.trim_end_matches(|letter: char| letter != '_');
+                let ports = variables.iter().filter(move |(other, port)| {
+                    other.strip_prefix(prefix).is_some_and(|rest| rest.ends_with("PORT")) && port.parse::<u16>().is_ok()
                 });
                 ports.map(move |(_, port)| format!("{host}:{port}"))
             });
-        places.chain(apart).collect()
+        places.chain(from_variable_pairs).collect()
     }
 
-    /// The server's command; a shell fills in the keys that it had among its words.
+    /// Returns the server's command. If keys were among its arguments, the command is wrapped in a shell that fills
+    /// them in.
     fn command(&self) -> Vec<String> {
         if self.keys.iter().all(|key| key.word.is_none()) {
             return self.entry.command.clone();
         }
-        let words = self.entry.command.iter().enumerate().map(|(at, word)| {
-            let (mut written, mut done) = (String::new(), 0);
+        let words = self.entry.command.iter().enumerate().map(|(index, word)| {
+            let (mut written, mut offset) = (String::new(), 0);
             let part = |from, to| {
                 word.get(from..to)
                     .filter(|part| !part.is_empty())
@@ -344,22 +350,23 @@ impl ServerToImport {
                     .unwrap_or_default()
             };
             for key in &self.keys {
-                if let Some((_, place)) = key.word.as_ref().filter(|(of, _)| *of == at) {
-                    written.push_str(&format!("{}\"${}\"", part(done, place.start), key.variable));
-                    done = place.end;
+                if let Some((_, place)) = key.word.as_ref().filter(|(key_index, _)| *key_index == index) {
+                    written.push_str(&format!("{}\"${}\"", part(offset, place.start), key.variable));
+                    offset = place.end;
                 }
             }
             match written.is_empty() {
                 true => shell_word(word),
-                false => written + &part(done, word.len()),
+                false => written + &part(offset, word.len()),
             }
         });
         let script = format!("exec {}", words.collect::<Vec<_>>().join(" "));
         vec!["sh".to_owned(), "-c".to_owned(), script]
     }
 
-    /// The command with which symbolon gives it the values of its keys, and no placeholder.
-    pub(super) fn with_values(&self) -> String {
+    /// Returns the `symbolon mcp add` command that gives the server the real values of its keys instead of
+    /// placeholders.
+    pub(super) fn add_command_with_values(&self) -> String {
         let mut words = vec![
             "symbolon".to_owned(),
             "mcp".to_owned(),
@@ -379,17 +386,18 @@ impl ServerToImport {
         shell_words(&words)
     }
 
-    /// How symbolon starts it. A server that is known keeps the limits that its user has added.
+    /// Builds the server's definition for `mcp.toml`. An already registered server keeps the restrictions that its user
+    /// has added.
     pub(super) fn server(&self, settings: &Settings) -> Result<Server, Error> {
-        let mut all = servers::all(&settings.user_file)?;
-        let known = all.remove(&self.name);
-        let has = |key: &Key, server: &Server| server.run.iter().any(|word| word.ends_with(&format!("={}", key.path)));
+        let mut registered = servers::all(&settings.user_file)?;
+        let known = registered.remove(&self.name);
+        let uses_key = |key: &Key, server: &Server| server.run.iter().any(|word| word.ends_with(&format!("={}", key.path)));
         if let Some(known) = &known
             && known.context == settings.context
-            && self.keys.iter().all(|key| has(key, known))
+            && self.keys.iter().all(|key| uses_key(key, known))
         {
             let mut server = known.clone();
-            // The file may name another version; without one, it stays.
+            // The file may name another version. If it names none, the registered version stays.
             let options = server.run.len() - server.command().len();
             let mut newer = server.clone();
             newer.run.truncate(options);
@@ -399,11 +407,11 @@ impl ServerToImport {
             }
             return Ok(server);
         }
-        let known = known.or_else(|| all.remove(self.like.as_ref()?));
+        let known = known.or_else(|| registered.remove(self.original_name.as_ref()?));
         let mut run = Vec::new();
         let mut apis = BTreeSet::new();
         for key in &self.keys {
-            match &key.given {
+            match &key.delivery {
                 KeyDelivery::Proxy(api) if apis.insert(api) => {
                     run.extend(["--proxy".to_owned(), format!("{api}={}", key.path)])
                 }
@@ -414,7 +422,7 @@ impl ServerToImport {
         }
         if !apis.is_empty() {
             run.extend(
-                self.ports_here()
+                self.local_addresses()
                     .into_iter()
                     .flat_map(|place| ["--reach".to_owned(), place]),
             );
@@ -423,7 +431,7 @@ impl ServerToImport {
         run.extend(self.command());
         let server = Server {
             context: settings.context.clone(),
-            path: servers::folder_of(&self.entry.command),
+            path: servers::program_directory(&self.entry.command),
             run,
             review: known.as_ref().is_none_or(|known| known.review),
             tools: known.and_then(|known| known.tools),

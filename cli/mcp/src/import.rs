@@ -17,11 +17,11 @@ use symbolon_cli_common::settings::{MCP_SERVERS, Settings};
 use symbolon_wire::path::Path;
 
 use super::client::{self, Remote, write};
-use super::found::{Key, ServerToImport, apart, completes, renamed, wanted};
+use super::found::{Key, ServerToImport, choose_free_folders, works_without_client, rename_on_conflict, find_keys};
 use super::keys::{self, KeyDelivery};
 use super::package::Package;
 use super::servers::{self, Server};
-use super::trial::{self, Silent, Tools, Trial};
+use super::trial::{self, TrialFailure, Tools, Trial};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -44,10 +44,10 @@ pub struct Import {
     yes: bool,
 }
 
-/// Lines that are named of a file which may still hold keys.
-const LINES_NAMED: usize = 10;
-/// Servers that start at the same time.
-const TRIED_AT_ONCE: usize = 4;
+/// The maximum number of lines that are reported for a file that may still hold keys.
+const REPORTED_LINES_MAX: usize = 10;
+/// The number of servers that are test-started concurrently.
+const CONCURRENT_TRIALS: usize = 4;
 
 pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     let folder = secret_path(import.to.trim_end_matches('/'))?;
@@ -60,27 +60,27 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
             usage("no client's settings were found").next("name the file: symbolon mcp import FILE --to FOLDER")
         );
     }
-    let (read, mut found) = find(import, &files, &folder, settings)?;
-    if found.is_empty() {
-        say(&format!("there is no key to take in {}", read.join(", ")));
-        tell_of_the_rest(&files, settings);
+    let (files_read, mut to_import) = find(import, &files, &folder, settings)?;
+    if to_import.is_empty() {
+        say(&format!("there is no key to take in {}", files_read.join(", ")));
+        report_remaining_keys(&files, settings);
         return Ok(DONE);
     }
     let client = connect_for_long(settings).await?;
     let known = servers::all(&settings.user_file)?;
-    let looking = async {
-        renamed(&client, &folder, &mut found, &known).await?;
-        apart(&client, &folder, &mut found, &known).await
+    let conflict_check = async {
+        rename_on_conflict(&client, &folder, &mut to_import, &known).await?;
+        choose_free_folders(&client, &folder, &mut to_import, &known).await
     };
-    while_waiting("looking for keys of others", looking).await?;
-    let servers = found
+    while_waiting("looking for keys of others", conflict_check).await?;
+    let servers = to_import
         .iter()
-        .map(|found| Ok((found.name.clone(), found.server(settings)?)));
+        .map(|imported| Ok((imported.name.clone(), imported.server(settings)?)));
     let servers = servers.collect::<Result<BTreeMap<_, _>, Error>>()?;
     // Clients that share a server share its keys.
-    let keys: BTreeMap<&Path, &Key> = found
+    let keys: BTreeMap<&Path, &Key> = to_import
         .iter()
-        .flat_map(|found| &found.keys)
+        .flat_map(|server| &server.keys)
         .map(|key| (&key.path, key))
         .collect();
     let items: Vec<Item> = keys
@@ -92,114 +92,114 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     let change = |key: &Key| {
         keys.keys()
             .position(|path| **path == key.path)
-            .and_then(|at| changes.get(at))
+            .and_then(|index| changes.get(index))
     };
-    show(&found, change, settings)?;
-    let count: usize = found.iter().map(|found| found.keys.len()).sum();
-    let changed: BTreeSet<&PathBuf> = found.iter().map(|found| &found.file).collect();
-    let what = format!(
+    print_plan(&to_import, change, settings)?;
+    let count: usize = to_import.iter().map(|server| server.keys.len()).sum();
+    let changed_files: BTreeSet<&PathBuf> = to_import.iter().map(|server| &server.file).collect();
+    let summary = format!(
         "{} out of {}",
         counted(count, "key", "keys"),
-        counted(changed.len(), "file", "files")
+        counted(changed_files.len(), "file", "files")
     );
-    for path in changed.iter().filter(|path| client::is_shared(path)) {
+    for path in changed_files.iter().filter(|path| client::is_shared(path)) {
         say(&format!(
             "note: {} belongs to a project. Others who use it need symbolon, and each of these servers: symbolon mcp add",
             path.display()
         ));
     }
     if !import.yes {
-        agree::to(&format!("Take {what}?"))?;
+        agree::to(&format!("Take {summary}?"))?;
     }
     let mut added = servers.values();
-    let floats = added.any(|server| Package::of(server).is_some_and(|package| package.version.is_none()));
-    let before = tried(&found, |one| trial::as_client(&one.entry, SERVER_TRIED_WITHIN)).await;
+    let has_unpinned = added.any(|server| Package::of(server).is_some_and(|package| package.version.is_none()));
+    let before = try_servers(&to_import, |server| trial::list_tools_directly(&server.entry, SERVER_TRIED_WITHIN)).await;
     if before
         .values()
-        .any(|tried| tried.as_ref().is_err_and(Silent::is_stopped))
+        .any(|result| result.as_ref().is_err_and(TrialFailure::is_stopped))
     {
         return Err(local("you stopped it, and nothing was changed"));
     }
     // In this order, so that a key is in the file until the server has started without it.
     write_values(&client, &items, &changes).await?;
-    let trial = Trial::of(&servers, trial::ReviewedToolsHandling::Apart, settings)?;
-    let after = tried(&found, |one| {
-        let place = (one.other_variables(), one.entry.folder.as_deref());
-        trial.tools(&one.name, place, SERVER_TRIED_WITHIN, settings)
+    let trial = Trial::of(&servers, trial::ReviewedToolsHandling::Untouched, settings)?;
+    let after = try_servers(&to_import, |server| {
+        let environment = (server.other_variables(), server.entry.folder.as_deref());
+        trial.tools(&server.name, environment, SERVER_TRIED_WITHIN, settings)
     })
     .await;
     let broken = broken(&before, &after);
-    let has_placeholder = |one: &&ServerToImport| one.keys.iter().any(|key| matches!(key.given, KeyDelivery::Proxy(_)));
-    for one in found
+    let has_placeholder = |server: &&ServerToImport| server.keys.iter().any(|key| matches!(key.delivery, KeyDelivery::Proxy(_)));
+    for imported in to_import
         .iter()
-        .filter(|one| broken.contains(&one.name))
+        .filter(|imported| broken.contains(&imported.name))
         .filter(has_placeholder)
     {
         say(&format!(
             "  the cluster has the key, too. To give the server its value from there: {}",
-            one.with_values()
+            imported.add_command_with_values()
         ));
     }
-    let work = servers.keys().filter(|name| !broken.contains(*name));
-    trial.keep(&work.cloned().collect(), settings)?;
-    let mut unwritten = None;
-    for path in changed {
-        let works = |found: &&ServerToImport| found.file == *path && !broken.contains(&found.name);
-        // The others need not wait for a file that cannot be written.
-        if let Err(error) = rewrite(path, found.iter().filter(works), settings) {
+    let working = servers.keys().filter(|name| !broken.contains(*name));
+    trial.keep(&working.cloned().collect(), settings)?;
+    let mut write_error = None;
+    for path in changed_files {
+        let works = |server: &&ServerToImport| server.file == *path && !broken.contains(&server.name);
+        // A file that cannot be written does not hold up the other files.
+        if let Err(error) = rewrite(path, to_import.iter().filter(works), settings) {
             say(&format!(
                 "warning: {} keeps its keys: {}",
                 path.display(),
                 error.message
             ));
-            unwritten.get_or_insert(error);
+            write_error.get_or_insert(error);
         }
     }
-    tell_of_the_rest(&files, settings);
-    if let Some(error) = unwritten {
+    report_remaining_keys(&files, settings);
+    if let Some(error) = write_error {
         return Err(error);
     }
-    if found.iter().all(|found| broken.contains(&found.name)) {
+    if to_import.iter().all(|server| broken.contains(&server.name)) {
         return Err(local("no key was taken").next("see the reasons above"));
     }
-    let what = match broken.is_empty() {
-        true => what,
+    let summary = match broken.is_empty() {
+        true => summary,
         false => "the keys of the others".to_owned(),
     };
-    let limited = servers.iter().filter(|(name, server)| {
+    let isolated = servers.iter().filter(|(name, server)| {
         let has_network = |server: &Server| server.run.iter().any(|word| word == "--proxy");
         !broken.contains(*name) && has_network(server)
     });
-    let limited: Vec<&str> = limited.map(|(name, _)| name.as_str()).collect();
-    if !limited.is_empty() {
+    let isolated: Vec<&str> = isolated.map(|(name, _)| name.as_str()).collect();
+    if !isolated.is_empty() {
         say(&format!(
             "note: {} now in a network of its own, so that no other program can use its key. To a service of this machine, such as \
              a database, it needs --reach localhost:PORT in {}",
-            match limited.as_slice() {
-                [one] => format!("{one} runs"),
+            match isolated.as_slice() {
+                [name] => format!("{name} runs"),
                 all => format!("each of {} runs", all.join(", ")),
             },
             settings.user_file.with_file_name(MCP_SERVERS).display()
         ));
     }
     say(&format!(
-        "took {what}. Restart your clients: they start these servers through symbolon now.\n\
+        "took {summary}. Restart your clients: they start these servers through symbolon now.\n\
          If others could read the files, or a copy of them, replace the keys where they were issued, then symbolon put"
     ));
-    if floats {
+    if has_unpinned {
         say("Newer versions of their packages will start automatically. To pin the versions: symbolon mcp update");
     }
     Ok(DONE)
 }
 
-/// Names lines that may still hold keys, in whatever form.
-fn tell_of_the_rest(files: &[PathBuf], settings: &Settings) {
+/// Reports the lines that may still hold keys, in whatever form.
+fn report_remaining_keys(files: &[PathBuf], settings: &Settings) {
     for path in files {
-        // Those that cannot be read were told before.
+        // Unreadable files were reported earlier.
         let lines = symbolon_settings::text::read(path).map(|text| keys::lines_with_keys(&text, &settings.apis));
         let lines: Vec<String> = lines.unwrap_or_default().iter().map(ToString::to_string).collect();
         if let Some(first) = lines
-            .get(..lines.len().min(LINES_NAMED))
+            .get(..lines.len().min(REPORTED_LINES_MAX))
             .filter(|first| !first.is_empty())
         {
             let more = match lines.len() - first.len() {
@@ -225,36 +225,36 @@ fn tell_of_the_rest(files: &[PathBuf], settings: &Settings) {
     }
 }
 
-/// Starts each server, and returns its tools by its name. Several start at once.
-async fn tried<'a, F>(
-    found: &'a [ServerToImport],
+/// Starts the servers, several concurrently, and returns the tools of each by server name.
+async fn try_servers<'a, F>(
+    servers: &'a [ServerToImport],
     start: impl Fn(&'a ServerToImport) -> F,
-) -> BTreeMap<String, Result<Tools, Silent>>
+) -> BTreeMap<String, Result<Tools, TrialFailure>>
 where
-    F: Future<Output = Result<Tools, Silent>>,
+    F: Future<Output = Result<Tools, TrialFailure>>,
 {
-    // Clients that share a server have the same.
-    let each: BTreeMap<&str, &ServerToImport> = found.iter().map(|server| (server.name.as_str(), server)).collect();
-    let trying = each.into_iter().map(|(name, one)| {
-        let started = start(one);
+    // A server that several clients share is started only once.
+    let by_name: BTreeMap<&str, &ServerToImport> = servers.iter().map(|server| (server.name.as_str(), server)).collect();
+    let trials = by_name.into_iter().map(|(name, server)| {
+        let started = start(server);
         async move { (name.to_owned(), started.await) }
     });
-    let all = futures::stream::iter(trying).buffer_unordered(TRIED_AT_ONCE);
-    while_waiting("starting the servers", all.collect()).await
+    let results = futures::stream::iter(trials).buffer_unordered(CONCURRENT_TRIALS);
+    while_waiting("starting the servers", results.collect()).await
 }
 
-/// The servers that work no more, each with a warning.
+/// Returns the servers that no longer work after the import, and prints a warning for each.
 fn broken(
-    before: &BTreeMap<String, Result<Tools, Silent>>,
-    after: &BTreeMap<String, Result<Tools, Silent>>,
+    before: &BTreeMap<String, Result<Tools, TrialFailure>>,
+    after: &BTreeMap<String, Result<Tools, TrialFailure>>,
 ) -> BTreeSet<String> {
     let mut broken = BTreeSet::new();
     for (name, after) in after {
-        let why = match (before.get(name), after) {
+        let reason = match (before.get(name), after) {
             (Some(Ok(before)), Ok(after)) if before == after => continue,
             (Some(Ok(before)), Ok(after)) => {
-                let differ: Vec<&str> = before.symmetric_difference(after).map(String::as_str).collect();
-                format!("it has other tools then ({})", differ.join(", "))
+                let different: Vec<&str> = before.symmetric_difference(after).map(String::as_str).collect();
+                format!("it has other tools then ({})", different.join(", "))
             }
             (Some(Ok(_)), Err(silent)) => silent.brief(),
             (_, Err(silent)) if silent.is_stopped() => silent.brief(),
@@ -268,14 +268,14 @@ fn broken(
             (None, _) => continue,
         };
         say(&format!(
-            "warning: {name} keeps its key where it was, because it does not work without: {why}"
+            "warning: {name} keeps its key where it was, because it does not work without: {reason}"
         ));
         broken.insert(name.clone());
     }
     broken
 }
 
-/// Finds the servers with keys, and tells of those that cannot be taken. Returns also the files that were read.
+/// Returns the files that were read and the servers with keys in them. Warns about keys that cannot be imported.
 fn find(
     import: &Import,
     files: &[PathBuf],
@@ -283,10 +283,10 @@ fn find(
     settings: &Settings,
 ) -> Result<(Vec<String>, Vec<ServerToImport>), Error> {
     let known = servers::all(&settings.user_file)?;
-    let mut all: Vec<ServerToImport> = Vec::new();
-    let (mut read, mut names) = (Vec::new(), Vec::new());
+    let mut to_import: Vec<ServerToImport> = Vec::new();
+    let (mut files_read, mut names) = (Vec::new(), Vec::new());
     for path in files {
-        let place = path.display();
+        let file_name = path.display();
         let file = match client::read(path) {
             // Only a file that the user named is needed.
             Err(error) if import.files.is_empty() => {
@@ -295,74 +295,74 @@ fn find(
             }
             file => file?,
         };
-        read.push(place.to_string());
+        files_read.push(file_name.to_string());
         names.extend(file.entries().into_iter().flat_map(|entry| {
             let variables = entry.variables.into_iter().map(|(name, _)| name);
             variables.chain([entry.name])
         }));
         for remote in file.remote() {
-            let has_login = |(name, value): &(String, String)| keys::given(name, value, &settings.apis).is_some();
-            if remote.fields.iter().any(has_login) || !keys::in_word("", &remote.url, &settings.apis).is_empty() {
-                warn_of(&remote, path);
+            let has_credentials = |(name, value): &(String, String)| keys::delivery(name, value, &settings.apis).is_some();
+            if remote.fields.iter().any(has_credentials) || !keys::in_word("", &remote.url, &settings.apis).is_empty() {
+                warn_of_remote_credentials(&remote, path);
             }
         }
-        for entry in file.entries().iter().filter(|entry| client::is_ours(&entry.command)) {
+        for entry in file.entries().iter().filter(|entry| client::is_serve_command(&entry.command)) {
             for (variable, _) in entry
                 .variables
                 .iter()
-                .filter(|(name, value)| keys::given(name, value, &settings.apis).is_some())
+                .filter(|(name, value)| keys::delivery(name, value, &settings.apis).is_some())
             {
                 say(&format!(
-                    "warning: {place}: {} has its key from the cluster, and another one in {variable}, which is not used. To \
+                    "warning: {file_name}: {} has its key from the cluster, and another one in {variable}, which is not used. To \
                      replace the key: symbolon put PATH (symbolon mcp list {} names it); then remove {variable}",
                     entry.name, entry.name
                 ));
             }
         }
-        // A server of ours has left its keys behind.
+        // A server that already starts through symbolon has no keys to import.
         let entries = file
             .entries()
             .into_iter()
-            .filter(|entry| !import.keep.contains(&entry.name) && !client::is_ours(&entry.command));
+            .filter(|entry| !import.keep.contains(&entry.name) && !client::is_serve_command(&entry.command));
         for entry in entries {
-            let mut keys = wanted(&entry, &settings.apis, folder);
+            let mut keys = find_keys(&entry, &settings.apis, folder);
             keys.retain(|key| !import.keep.contains(&key.variable));
             if keys.is_empty() {
                 continue;
             }
-            if entry.command.iter().any(|word| !completes(&entry, word)) {
+            if entry.command.iter().any(|word| !works_without_client(&entry, word)) {
                 say(&format!(
-                    "warning: {place}: {name} keeps its key, because only the client can complete its arguments (${{…}}). \
+                    "warning: {file_name}: {name} keeps its key, because only the client can complete its arguments (${{…}}). \
                      Write the arguments out, and run this again",
                     name = entry.name
                 ));
                 continue;
             }
-            let mut found = ServerToImport {
+            let mut server = ServerToImport {
                 file: path.clone(),
                 name: String::new(),
-                like: None,
+                original_name: None,
                 entry,
                 keys,
             };
-            found.name = found.free_name(&all, &known);
-            found.settle(folder, 1)?;
-            all.push(found);
+            server.name = server.free_name(&to_import, &known);
+            server.assign_paths(folder, 1)?;
+            to_import.push(server);
         }
     }
-    match import.keep.iter().find(|kept| !names.contains(kept)) {
+    match import.keep.iter().find(|name| !names.contains(name)) {
         Some(unknown) => Err(usage(format!(
             "--keep: no server and no variable is called '{unknown}'"
         ))),
-        None => Ok((read, all)),
+        None => Ok((files_read, to_import)),
     }
 }
 
-/// Tells how a remote server can do without its login in the client's settings.
-fn warn_of(remote: &Remote, path: &FilePath) {
-    let (name, place) = (&remote.name, path.display());
+/// Warns that a remote server's credentials stay in the client's settings, and explains how to move them.
+fn warn_of_remote_credentials(remote: &Remote, path: &FilePath) {
+    let (name, file_name) = (&remote.name, path.display());
     let address = remote.url.split(['?', '#']).next().unwrap_or_default();
-    // It may begin with a login.
+    // The URL may contain credentials before the host.
     let (scheme, rest) = address.split_once("://").unwrap_or(("https", address));
     let end = rest.find('/').unwrap_or(rest.len());
     let host = rest
@@ -375,55 +375,55 @@ fn warn_of(remote: &Remote, path: &FilePath) {
         false => format!("--env KEY=PATH -- sh -c 'exec npx -y mcp-remote \"{address}?…=$KEY\"'"),
     };
     say(&format!(
-        "warning: {place}: {name} is a remote server, and its login stays in the file. To take it too, store it with \
+        "warning: {file_name}: {name} is a remote server, and its login stays in the file. To take it too, store it with \
          symbolon put PATH, then:\n  symbolon mcp add {name} {run}"
     ));
 }
 
-fn show<'a>(
-    found: &[ServerToImport],
+fn print_plan<'a>(
+    servers: &[ServerToImport],
     change: impl Fn(&Key) -> Option<&'a Change>,
     settings: &Settings,
 ) -> Result<(), Error> {
-    let rows = found.iter().flat_map(|found| {
-        found.keys.iter().map(|key| {
-            let gets = match &key.given {
+    let rows = servers.iter().flat_map(|server| {
+        server.keys.iter().map(|key| {
+            let receives = match &key.delivery {
                 KeyDelivery::Proxy(api) => format!("a placeholder for {api}"),
                 KeyDelivery::Variable if key.word.is_some() => "the value, as an argument".to_owned(),
                 KeyDelivery::Variable => "the value".to_owned(),
             };
             Record::new()
-                .with("file", found.file.display().to_string())
-                .with("server", found.name.as_str())
+                .with("file", server.file.display().to_string())
+                .with("server", server.name.as_str())
                 .with("variable", key.variable.as_str())
                 .with("secret", key.path.as_str())
                 .with("change", change(key).map_or("", Change::word))
-                .with("server_gets", gets)
+                .with("server_gets", receives)
         })
     });
     settings.output.list(&rows.collect::<Vec<_>>(), "")
 }
 
-/// Changes the entries in the file as it is now: a client may have written it since.
+/// Rereads the file and changes the entries in it, because a client may have written it in the meantime.
 fn rewrite<'a>(
     path: &FilePath,
     found: impl Iterator<Item = &'a ServerToImport>,
     settings: &Settings,
 ) -> Result<(), Error> {
-    let mut now = client::read(path)?;
+    let mut document = client::read(path)?;
     for found in found {
-        let Some(at) = now.entries().iter().position(|entry| *entry == found.entry) else {
-            let told = format!(
+        let Some(index) = document.entries().iter().position(|entry| *entry == found.entry) else {
+            let message = format!(
                 "{} has changed meanwhile, and {} keeps its key there",
                 path.display(),
                 found.entry.name
             );
-            return Err(local(told).next("run it again"));
+            return Err(local(message).next("run it again"));
         };
-        let taken: Vec<String> = found.keys.iter().map(|key| key.variable.clone()).collect();
-        now.replace(at, &client::command(path, &found.name, settings)?, &taken);
+        let imported_variables: Vec<String> = found.keys.iter().map(|key| key.variable.clone()).collect();
+        document.replace(index, &client::command(path, &found.name, settings)?, &imported_variables);
     }
-    write(path, &now.text())
+    write(path, &document.text())
 }
 
 #[cfg(test)]
@@ -432,7 +432,7 @@ mod tests {
 
     #[test]
     fn a_server_with_other_tools_than_before_keeps_its_settings() {
-        let listed = |each: &[(&str, &[&str])]| -> BTreeMap<String, Result<Tools, Silent>> {
+        let listed = |each: &[(&str, &[&str])]| -> BTreeMap<String, Result<Tools, TrialFailure>> {
             let tools = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
             each.iter()
                 .map(|(server, names)| ((*server).to_owned(), Ok(tools(names))))

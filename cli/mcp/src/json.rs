@@ -1,4 +1,4 @@
-//! Settings in JSON with comments.
+//! Reads and edits client settings in JSON with comments.
 
 use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstInputValue, CstObject, CstObjectProp, CstRootNode};
@@ -11,53 +11,53 @@ pub(super) struct Json {
 }
 
 impl Json {
-    /// Fails with the place of the first error.
+    /// Parses the settings, or returns the byte offset of the first error.
     pub(super) fn parse(text: &str) -> Result<Self, usize> {
         let root = CstRootNode::parse(text, &ParseOptions::default());
         root.map(|root| Self { root }).map_err(|error| error.range().start)
     }
 
-    /// The servers that the client starts itself, each with its object.
-    fn started(&self) -> Vec<(Entry, CstObject)> {
+    /// Returns the local servers, each with its JSON object.
+    fn local_servers(&self) -> Vec<(Entry, CstObject)> {
         let servers = self.servers().into_iter();
         servers
             .filter_map(|(name, object)| Some((entry(name, &object)?, object)))
             .collect()
     }
 
-    /// All servers, of each project.
+    /// Returns all servers, including those of every project.
     fn servers(&self) -> Vec<(String, CstObject)> {
         let Some(root) = self.root.object_value() else {
             return Vec::new();
         };
         let projects = root
             .object_value("projects")
-            .map(|all| objects(&all))
+            .map(|table| child_objects(&table))
             .unwrap_or_default();
         let mut tables: Vec<CstObject> = Vec::new();
-        tables.extend(projects.iter().filter_map(|(_, one)| one.object_value("mcpServers")));
+        tables.extend(projects.iter().filter_map(|(_, project)| project.object_value("mcpServers")));
         tables.extend(root.object_value("mcpServers"));
         tables.extend(root.object_value("servers"));
         tables.extend(root.object_value("context_servers"));
         let mcp = root.object_value("mcp");
         tables.extend(mcp.as_ref().and_then(|mcp| mcp.object_value("servers")));
-        let mut all: Vec<_> = tables.iter().flat_map(objects).collect();
-        // opencode has its servers there, VS Code a table of them.
-        let mut own = mcp.map(|mcp| objects(&mcp)).unwrap_or_default();
-        own.retain(|(_, object)| object.get("type").is_some());
-        all.extend(own);
+        let mut all: Vec<_> = tables.iter().flat_map(child_objects).collect();
+        // opencode lists its servers directly under `mcp`, while VS Code has a table of them there.
+        let mut opencode_servers = mcp.map(|mcp| child_objects(&mcp)).unwrap_or_default();
+        opencode_servers.retain(|(_, object)| object.get("type").is_some());
+        all.extend(opencode_servers);
         all
     }
 
-    /// The servers under this key, which is created if it is missing.
-    fn servers_of(&self, key: &str) -> Option<CstObject> {
+    /// Returns the object of servers under this key, and creates it if it is missing.
+    fn servers_under(&self, key: &str) -> Option<CstObject> {
         self.root.object_value_or_create()?.object_value_or_create(key)
     }
 }
 
 impl Document for Json {
     fn entries(&self) -> Vec<Entry> {
-        self.started().into_iter().map(|(entry, _)| entry).collect()
+        self.local_servers().into_iter().map(|(entry, _)| entry).collect()
     }
 
     fn remote(&self) -> Vec<Remote> {
@@ -74,35 +74,35 @@ impl Document for Json {
                 .map(|headers| headers.properties())
                 .unwrap_or_default()
                 .iter()
-                .filter_map(|one| Some((one.decoded_name()?, text(one)?)))
+                .filter_map(|header| Some((header.decoded_name()?, text(header)?)))
                 .collect(),
         };
         servers.into_iter().map(remote).collect()
     }
 
-    fn replace(&mut self, at: usize, command: &[String], taken: &[String]) {
-        let Some((_, object)) = self.started().into_iter().nth(at) else {
+    fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]) {
+        let Some((_, object)) = self.local_servers().into_iter().nth(index) else {
             return;
         };
-        let form = Form::of(&object);
-        for (key, value) in form.written(command) {
-            match form.place.get(&key) {
+        let layout = CommandLayout::of(&object);
+        for (key, value) in layout.command_properties(command) {
+            match layout.place.get(&key) {
                 Some(property) => property.set_value(value),
                 None => {
-                    form.place.append(&key, value);
+                    layout.place.append(&key, value);
                 }
             }
         }
-        let Some(variables) = form.place.get(form.variables) else {
+        let Some(variables) = layout.place.get(layout.variables) else {
             return;
         };
-        let Some(all) = variables.object_value() else { return };
-        for property in all.properties() {
-            if property.decoded_name().is_some_and(|name| taken.contains(&name)) {
+        let Some(table) = variables.object_value() else { return };
+        for property in table.properties() {
+            if property.decoded_name().is_some_and(|name| removed_variables.contains(&name)) {
                 property.remove();
             }
         }
-        if all.properties().is_empty() {
+        if table.properties().is_empty() {
             variables.remove();
         }
     }
@@ -114,27 +114,27 @@ impl Document for Json {
     }
 
     fn add(&mut self, key: &str, name: &str, command: &[String], variables: &[(String, String)]) -> Result<(), Error> {
-        let servers = self.servers_of(key);
+        let servers = self.servers_under(key);
         let servers = servers.ok_or_else(|| local(format!("the client's settings have no object under '{key}'")))?;
         let mut entry = match key {
-            OPENCODE => vec![
+            OPENCODE_KEY => vec![
                 ("type".to_owned(), CstInputValue::String("local".to_owned())),
                 ("command".to_owned(), words(command)),
             ],
             _ => program_and_words("command", command),
         };
         if !variables.is_empty() {
-            let of_server = if key == OPENCODE { "environment" } else { "env" };
-            let all = variables.iter().cloned();
-            let all = all.map(|(name, value)| (name, CstInputValue::String(value)));
-            entry.push((of_server.to_owned(), CstInputValue::Object(all.collect())));
+            let variables_key = if key == OPENCODE_KEY { "environment" } else { "env" };
+            let pairs = variables.iter().cloned();
+            let pairs = pairs.map(|(name, value)| (name, CstInputValue::String(value)));
+            entry.push((variables_key.to_owned(), CstInputValue::Object(pairs.collect())));
         }
         servers.append(name, CstInputValue::Object(entry));
         Ok(())
     }
 
     fn remove(&mut self, key: &str, name: &str) {
-        if let Some(entry) = self.servers_of(key).and_then(|all| all.get(name)) {
+        if let Some(entry) = self.servers_under(key).and_then(|servers| servers.get(name)) {
             entry.remove();
         }
     }
@@ -144,19 +144,19 @@ impl Document for Json {
     }
 }
 
-/// Under this key, a server's command is a list.
-const OPENCODE: &str = "mcp";
+/// The key under which opencode lists its servers. It writes their commands as arrays.
+const OPENCODE_KEY: &str = "mcp";
 
-/// How a client writes a server's command.
-struct Form {
-    /// The object with the command and its variables: older versions of Zed have one of its own.
+/// The layout in which a client stores a server's command and variables.
+struct CommandLayout {
+    /// The object with the command and its variables. Older versions of Zed use a nested object.
     place: CstObject,
     /// The key of the program; `None` if the command is a list.
     program: Option<&'static str>,
     variables: &'static str,
 }
 
-impl Form {
+impl CommandLayout {
     fn of(server: &CstObject) -> Self {
         let (place, program, variables) = match server.object_value("command") {
             Some(inner) => (inner, Some("path"), "env"),
@@ -170,7 +170,7 @@ impl Form {
         }
     }
 
-    /// `None` for a server that runs elsewhere.
+    /// Returns the server's command, or `None` for a remote server.
     fn command(&self) -> Option<Vec<String>> {
         let (mut command, rest) = match self.program {
             Some(program) => (vec![text(&self.place.get(program)?)?], "args"),
@@ -179,7 +179,7 @@ impl Form {
         for word in self
             .place
             .array_value(rest)
-            .map(|all| all.elements())
+            .map(|array| array.elements())
             .unwrap_or_default()
         {
             command.push(word.as_string_lit()?.decoded_value().ok()?);
@@ -187,7 +187,7 @@ impl Form {
         (!command.is_empty()).then_some(command)
     }
 
-    fn written(&self, command: &[String]) -> Vec<(String, CstInputValue)> {
+    fn command_properties(&self, command: &[String]) -> Vec<(String, CstInputValue)> {
         match self.program {
             Some(program) => program_and_words(program, command),
             None => vec![("command".to_owned(), words(command))],
@@ -209,7 +209,7 @@ fn words(command: &[String]) -> CstInputValue {
     CstInputValue::Array(command.iter().cloned().map(CstInputValue::String).collect())
 }
 
-fn objects(table: &CstObject) -> Vec<(String, CstObject)> {
+fn child_objects(table: &CstObject) -> Vec<(String, CstObject)> {
     let named = |property: CstObjectProp| Some((property.decoded_name()?, property.object_value()?));
     table.properties().into_iter().filter_map(named).collect()
 }
@@ -218,18 +218,18 @@ fn text(property: &CstObjectProp) -> Option<String> {
     property.value()?.as_string_lit()?.decoded_value().ok()
 }
 
-/// `None` for a server that runs elsewhere.
+/// Parses the entry of a local server. Returns `None` for a remote server.
 fn entry(name: String, object: &CstObject) -> Option<Entry> {
-    let form = Form::of(object);
-    let command = form.command()?;
-    let variables = form
+    let layout = CommandLayout::of(object);
+    let command = layout.command()?;
+    let variables = layout
         .place
-        .object_value(form.variables)
-        .map(|all| all.properties())
+        .object_value(layout.variables)
+        .map(|table| table.properties())
         .unwrap_or_default();
     let variables = variables
         .iter()
-        .filter_map(|one| Some((one.decoded_name()?, text(one)?)));
+        .filter_map(|property| Some((property.decoded_name()?, text(property)?)));
     Some(Entry {
         name,
         command,

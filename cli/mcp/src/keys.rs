@@ -1,4 +1,4 @@
-//! Which variables of an MCP server hold a key, and how the server gets it instead.
+//! Detects keys in the variables and arguments of an MCP server, and decides how the server gets them after an import.
 
 use std::ops::Range;
 
@@ -6,25 +6,25 @@ use symbolon_proxy::apis::{Apis, KeyPlacement};
 use symbolon_proxy::forms::is_everyday;
 use symbolon_proxy::forms::named::{KEY_LETTERS, holds_key, is_key, is_named, pairs};
 
-/// How a server gets a key that leaves a client's settings.
+/// How a server gets a key after it has been removed from a client's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyDelivery {
-    /// It gets a placeholder, and the proxy adds the key to requests to this API.
+    /// The server gets a placeholder, and the proxy adds the key to requests to the named API.
     Proxy(String),
-    /// It gets the value, since no API is known that the key is for.
+    /// The server gets the real value in a variable, because the key belongs to no known API.
     Variable,
 }
 
-/// Shells set these themselves, or need them.
-const OF_SHELLS: [&str; 8] = ["PWD", "OLDPWD", "PATH", "HOME", "USER", "SHELL", "UID", "IFS"];
+/// Variables that shells set themselves or depend on.
+const SHELL_VARIABLES: [&str; 8] = ["PWD", "OLDPWD", "PATH", "HOME", "USER", "SHELL", "UID", "IFS"];
 
-/// How a server should get this variable, or `None` if it is a mere setting.
-pub(super) fn given(name: &str, value: &str, apis: &Apis) -> Option<KeyDelivery> {
-    holds_key(name, value, apis).then(|| api_of(name, apis).map_or(KeyDelivery::Variable, KeyDelivery::Proxy))
+/// Returns how a server should get this variable, or `None` if it is an ordinary setting and not a key.
+pub(super) fn delivery(name: &str, value: &str, apis: &Apis) -> Option<KeyDelivery> {
+    holds_key(name, value, apis).then(|| api_for_variable(name, apis).map_or(KeyDelivery::Variable, KeyDelivery::Proxy))
 }
 
-/// The API whose clients look for a key in this variable, if the variable is all that they need.
-fn api_of(variable: &str, apis: &Apis) -> Option<String> {
+/// Returns the API whose clients read their key from this variable, provided that they need nothing else.
+fn api_for_variable(variable: &str, apis: &Apis) -> Option<String> {
     // Google has one name for the keys of many APIs.
     if variable == "GOOGLE_API_KEY" {
         return None;
@@ -36,72 +36,72 @@ fn api_of(variable: &str, apis: &Apis) -> Option<String> {
     })
 }
 
-/// A key or a password in a word of a command, such as `--api-key=KEY`.
+/// A key or a password inside a command-line argument, such as `--api-key=KEY`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct InWord {
-    /// A name for it.
+pub(super) struct KeyInArgument {
+    /// The name of the environment variable that will carry the key.
     pub(super) variable: String,
-    /// Where it is in the word.
+    /// The byte range of the key within the argument.
     pub(super) place: Range<usize>,
 }
 
-/// Finds the keys in a word that follows another one.
-pub(super) fn in_word(previous: &str, word: &str, apis: &Apis) -> Vec<InWord> {
-    let one = |name: &str, place| {
-        vec![InWord {
+/// Finds the keys in a command-line argument. `previous` is the argument before it.
+pub(super) fn in_word(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgument> {
+    let single_key = |name: &str, place| {
+        vec![KeyInArgument {
             variable: variable(name),
             place,
         }]
     };
     let option = Some(previous).filter(|option| option.len() > 2 && option.starts_with("--") && is_name(option));
     if let Some(option) = option.filter(|option| !word.starts_with('-') && is_named(option, word)) {
-        return one(option, 0..word.len());
+        return single_key(option, 0..word.len());
     }
     if let Some((name, value)) = word.split_once('=').filter(|(name, _)| is_name(name)) {
-        // An assignment with more behind it is a line for a shell.
+        // An assignment that is followed by more words is a shell command line.
         let is_whole = name.starts_with('-') || !value.contains(' ');
         if is_whole && (is_named(name, value) || is_key(value, apis)) {
-            return one(name, name.len() + 1..word.len());
+            return single_key(name, name.len() + 1..word.len());
         }
     }
-    // A field of a request's header.
+    // An HTTP header.
     if let Some((name, value)) = word
         .split_once(": ")
         .filter(|(name, value)| is_name(name) && is_named(name, value))
     {
-        return one(name, name.len() + 2..name.len() + 2 + value.len());
+        return single_key(name, name.len() + 2..name.len() + 2 + value.len());
     }
     // `1000:1000` is a user with a group.
     let has_password = |(_, password): (&str, &str)| password.bytes().any(|byte| !byte.is_ascii_digit());
-    let is_login =
+    let is_credentials =
         ["--user", "-u"].contains(&previous) && !word.contains("://") && word.split_once(':').is_some_and(has_password);
-    if is_login {
-        return one("user-login", 0..word.len());
+    if is_credentials {
+        return single_key("user-login", 0..word.len());
     }
     let names_an_id = option.is_some_and(|option| option.to_ascii_lowercase().ends_with("id"));
-    if !names_an_id && is_bare(word) {
-        return one(option.unwrap_or("key"), 0..word.len());
+    if !names_an_id && is_bare_key(word) {
+        return single_key(option.unwrap_or("key"), 0..word.len());
     }
     if is_key(word, apis) {
-        let other = if word.contains("://") { "url" } else { "key" };
-        return one(option.unwrap_or(other), 0..word.len());
+        let fallback_name = if word.contains("://") { "url" } else { "key" };
+        return single_key(option.unwrap_or(fallback_name), 0..word.len());
     }
-    let mut found: Vec<InWord> = Vec::new();
+    let mut keys: Vec<KeyInArgument> = Vec::new();
     for (name, place) in pairs(word) {
         let value = word.get(place.clone()).unwrap_or_default();
-        let is_behind = found.last().is_none_or(|last| last.place.end <= place.start);
-        if is_behind && (is_named(name, value) || is_key(value, apis)) {
-            found.push(InWord {
+        let is_after_last = keys.last().is_none_or(|last| last.place.end <= place.start);
+        if is_after_last && (is_named(name, value) || is_key(value, apis)) {
+            keys.push(KeyInArgument {
                 variable: variable(name),
                 place,
             });
         }
     }
-    found
+    keys
 }
 
-/// Whether a word is nothing but a long random text, and no name of a package or an image.
-fn is_bare(word: &str) -> bool {
+/// Returns whether an argument is just a long random string, and not the name of a package or an image.
+fn is_bare_key(word: &str) -> bool {
     let has = |is: fn(&u8) -> bool| word.bytes().any(|byte| is(&byte));
     word.len() >= KEY_LETTERS
         && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
@@ -110,15 +110,15 @@ fn is_bare(word: &str) -> bool {
         && !is_everyday(word.as_bytes())
 }
 
-/// Lines that may hold a key, by their numbers.
+/// Returns the numbers of the lines that may contain a key.
 pub(super) fn lines_with_keys(text: &str, apis: &Apis) -> Vec<usize> {
-    let holds = |line: &str| {
+    let has_key = |line: &str| {
         let line = line.replace(" = ", "=").replace(" : ", ": ");
         let mut named = pairs(&line).filter_map(|(name, place)| Some((name, line.get(place)?)));
         let mut words = line.split(|letter: char| letter.is_whitespace() || "\"',=[]{}".contains(letter));
         named.any(|(name, value)| is_named(name, value)) || words.any(|word| is_key(word, apis))
     };
-    let lines = text.lines().enumerate().filter(|(_, line)| holds(line));
+    let lines = text.lines().enumerate().filter(|(_, line)| has_key(line));
     lines.map(|(number, _)| number + 1).collect()
 }
 
@@ -127,7 +127,7 @@ fn is_name(text: &str) -> bool {
     bytes.all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-/// The name of a variable for what an option, a parameter or a field is called: `API_KEY` for `--api-key` and `apiKey`.
+/// Derives a variable name from the name of an option, a parameter or a header: `API_KEY` for `--api-key` and `apiKey`.
 fn variable(name: &str) -> String {
     let mut variable = String::new();
     for letter in name.trim_matches(['-', '_']).chars() {
@@ -139,7 +139,7 @@ fn variable(name: &str) -> String {
         variable.push(if letter == '-' { '_' } else { letter });
     }
     let variable = variable.to_ascii_uppercase();
-    match OF_SHELLS.contains(&variable.as_str()) || variable.starts_with(|first: char| first.is_ascii_digit()) {
+    match SHELL_VARIABLES.contains(&variable.as_str()) || variable.starts_with(|first: char| first.is_ascii_digit()) {
         true => format!("KEY_{variable}"),
         false => variable,
     }
@@ -218,7 +218,7 @@ mod tests {
                 Some(KeyDelivery::Variable),
             ),
         ] {
-            assert_eq!(given(name, value, Apis::known()), expected, "{name}={value}");
+            assert_eq!(delivery(name, value, Apis::known()), expected, "{name}={value}");
         }
     }
 
@@ -229,7 +229,7 @@ mod tests {
             let found = in_word(previous, word, Apis::known());
             let found = found
                 .iter()
-                .map(|one| format!("{}={}", one.variable, &word[one.place.clone()]));
+                .map(|key| format!("{}={}", key.variable, &word[key.place.clone()]));
             found.collect::<Vec<_>>().join(" ")
         };
         for (previous, word, expected) in [

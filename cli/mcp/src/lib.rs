@@ -1,4 +1,4 @@
-//! `mcp`: MCP servers that use keys without having them, and clients' settings without keys.
+//! `symbolon mcp`: runs MCP servers that use keys without holding them, and keeps keys out of clients' settings.
 #![forbid(unsafe_code)]
 
 mod add;
@@ -65,9 +65,9 @@ pub enum Mcp {
 }
 
 /// Runs a subcommand, and returns the exit code.
-pub async fn mcp(verb: Mcp, settings: &Settings) -> Result<u8, Error> {
+pub async fn mcp(subcommand: Mcp, settings: &Settings) -> Result<u8, Error> {
     outside_of_runs()?;
-    match verb {
+    match subcommand {
         Mcp::Import(import) => return import::import(&import, settings).await,
         Mcp::Add(add) => add::add(add, settings).await?,
         Mcp::Connect(connect) => connect::connect(&connect, settings)?,
@@ -112,7 +112,7 @@ fn remove(name: &str, settings: &Settings) -> Result<(), Error> {
     servers::change(&settings.user_file, &[(name.to_owned(), None)].into())?;
     seen::set(&settings.user_file, name, None)?;
     say(&format!(
-        "removed {name}, which was: {}\nTake it out of your clients' settings too: symbolon mcp connect CLIENT {name} --remove",
+        "removed {name}, which was: {}\nRemove it from your clients' settings too: symbolon mcp connect CLIENT {name} --remove",
         shell_words(&server.run)
     ));
     Ok(())

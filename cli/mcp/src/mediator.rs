@@ -1,5 +1,5 @@
-//! Stands between a client and its server: decides about each call of a tool and records it, and takes closed tools out of
-//! the server's lists.
+//! Filters the messages between a client and its server: authorizes and records each tool call, and removes blocked
+//! tools from the server's lists.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use symbolon_run::run_log::Log;
 use super::message::{Invalid, line, read};
 use super::pins::Pins;
 use super::rules::Rules;
-use super::said::{mended, offered};
+use super::said::{repair_json, parse_offer};
 use super::seen::INSTRUCTIONS;
 
 pub(super) struct Mediator {
-    /// `None` allows all tools.
+    /// The tool rules. `None` allows all tools.
     pub(super) rules: Option<Rules>,
     pub(super) pins: Pins,
     pub(super) log: Arc<Log>,
@@ -28,26 +28,26 @@ impl LineFilter for Mediator {
         let Some(line) = line else {
             return Some(Invalid::too_long(MESSAGE_BYTES_MAX).answer());
         };
-        // Some clients send empty lines, which say nothing, and not every server ignores them.
+        // Some clients send empty lines, which not every server ignores.
         if line.trim_ascii().is_empty() {
             return Some(Vec::new());
         }
         let call = match read(line) {
             Ok(call) => call?,
             Err(invalid) => {
-                // It is refused, also if that cannot be recorded.
+                // The message is rejected even if that cannot be recorded.
                 let _ = self.log.called("(message)", String::new(), Some(invalid.why.clone()));
                 return Some(invalid.answer());
             }
         };
-        let decided = self
+        let decision = self
             .rules
             .as_ref()
             .map_or(Ok(()), |rules| rules.check(&call.tool, &call.arguments))
             .and_then(|()| self.pins.check(&call.tool));
-        let arguments = start_of(Value::Object(call.arguments.clone()).to_string(), ARGUMENTS_BYTES_KEPT);
-        let refused = decided.err();
-        match self.log.called(&call.tool, arguments, refused.clone()) {
+        let arguments = truncated(Value::Object(call.arguments.clone()).to_string(), ARGUMENTS_BYTES_KEPT);
+        let denial = decision.err();
+        match self.log.called(&call.tool, arguments, denial.clone()) {
             Err(error) => {
                 tell(&format!(
                     "the tool {} was not called, because its call cannot be recorded: {error}",
@@ -55,74 +55,74 @@ impl LineFilter for Mediator {
                 ));
                 Some(call.refused(&format!("its call cannot be recorded: {error}")))
             }
-            Ok(()) => refused.map(|why| call.refused(&why)),
+            Ok(()) => denial.map(|reason| call.refused(&reason)),
         }
     }
 
-    fn said(&self, mut said: Vec<u8>) -> Vec<u8> {
-        if said.trim_ascii().is_empty() {
-            return said;
+    fn said(&self, mut output: Vec<u8>) -> Vec<u8> {
+        if output.trim_ascii().is_empty() {
+            return output;
         }
-        let mut offer = offered(&said);
+        let mut offer = parse_offer(&output);
         if offer.is_err() {
-            said = mended(&said);
-            offer = offered(&said);
+            output = repair_json(&output);
+            offer = parse_offer(&output);
         }
         match offer {
-            Ok(None) => said,
-            Ok(Some(offer)) => self.opened(offer).map_or(said, |offer| line(&offer)),
+            Ok(None) => output,
+            Ok(Some(offer)) => self.filter_offer(offer).map_or(output, |offer| line(&offer)),
             Err(error) => {
-                let start = start_of(String::from_utf8_lossy(&said).trim_end().to_owned(), SHOWN_BYTES);
+                let start = truncated(String::from_utf8_lossy(&output).trim_end().to_owned(), INVALID_LINE_BYTES_SHOWN);
                 tell(&format!(
                     "the server wrote a line that is no message, so the client did not get it ({error}): {}",
                     printable(&start)
                 ));
-                Invalid::of_server(&said, &error).map_or_else(Vec::new, |invalid| invalid.answer())
+                Invalid::for_server_response(&output, &error).map_or_else(Vec::new, |invalid| invalid.answer())
             }
         }
     }
 }
 
-/// Bytes that are shown of a line that is no message.
-const SHOWN_BYTES: usize = 200;
+/// The maximum number of bytes that are shown of a line that is not a valid message.
+const INVALID_LINE_BYTES_SHOWN: usize = 200;
 
-fn start_of(mut text: String, most: usize) -> String {
-    if text.len() > most {
-        text.truncate(text.floor_char_boundary(most));
+fn truncated(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        text.truncate(text.floor_char_boundary(max_bytes));
         text.push('…');
     }
     text
 }
 
 impl Mediator {
-    /// The message with open tools and known instructions only, or `None` if that is all of it.
-    fn opened(&self, mut message: Value) -> Option<Value> {
+    /// Removes blocked tools and unreviewed instructions from a message. Returns `None` if nothing has changed.
+    fn filter_offer(&self, mut message: Value) -> Option<Value> {
         let result = message.get_mut("result")?.as_object_mut()?;
         let mut has_changed = false;
         if let Some(text) = result.get("instructions").cloned() {
-            let known = self
+            let reviewed = self
                 .pins
                 .open(vec![json!({"name": INSTRUCTIONS, "description": text})], false);
-            let known = known.first().and_then(|known| known.get("description")).cloned();
-            has_changed = known.as_ref() != Some(&text);
-            match known {
-                Some(known) => result.insert("instructions".to_owned(), known),
+            let reviewed = reviewed.first().and_then(|reviewed| reviewed.get("description")).cloned();
+            has_changed = reviewed.as_ref() != Some(&text);
+            match reviewed {
+                Some(reviewed) => result.insert("instructions".to_owned(), reviewed),
                 None => result.remove("instructions"),
             };
         }
         let is_last = result.get("nextCursor").is_none_or(Value::is_null);
         if let Some(tools) = result.get_mut("tools").and_then(Value::as_array_mut) {
-            let all = std::mem::take(tools);
-            let mut open = self.pins.open(all.clone(), is_last);
+            let all_tools = std::mem::take(tools);
+            let mut allowed = self.pins.open(all_tools.clone(), is_last);
             if let Some(rules) = &self.rules {
-                open.retain(|tool| {
+                allowed.retain(|tool| {
                     tool.get("name")
                         .and_then(Value::as_str)
                         .is_some_and(|name| rules.rule(name).is_some())
                 });
             }
-            has_changed |= open != all;
-            *tools = open;
+            has_changed |= allowed != all_tools;
+            *tools = allowed;
         }
         // Other users may have other rules.
         if let Some(scope) = result.get_mut("cacheScope").filter(|_| has_changed) {

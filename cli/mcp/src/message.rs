@@ -1,5 +1,5 @@
-//! Messages from a client to its server. A message that two programs could read differently is refused, because the server
-//! might then do what no rule has seen.
+//! Parses messages from a client to its server. A message that two parsers could read differently is rejected, because
+//! the server might then run a call that no rule has checked.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::rules::folded;
 
-/// A call of a tool.
+/// A `tools/call` request.
 #[derive(Debug, PartialEq)]
 pub struct Call {
     pub(super) id: Value,
@@ -18,7 +18,7 @@ pub struct Call {
     pub arguments: Map<String, Value>,
 }
 
-/// Why a message is refused.
+/// A rejected message: its JSON-RPC id, the error code and the reason.
 #[derive(Debug, PartialEq)]
 pub struct Invalid {
     id: Value,
@@ -26,13 +26,13 @@ pub struct Invalid {
     pub(super) why: String,
 }
 
-/// JSON of which each object has each name once.
+/// A JSON value in which no object has duplicate keys.
 pub(super) struct Strict(pub(super) Value);
 
 impl<'de> Deserialize<'de> for Strict {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Each;
-        impl<'de> Visitor<'de> for Each {
+        struct StrictVisitor;
+        impl<'de> Visitor<'de> for StrictVisitor {
             type Value = Value;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,29 +63,29 @@ impl<'de> Deserialize<'de> for Strict {
                 Ok(Value::Null)
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Value, A::Error> {
-                let mut found = Vec::new();
-                while let Some(Strict(value)) = all.next_element()? {
-                    found.push(value);
+            fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
+                let mut items = Vec::new();
+                while let Some(Strict(value)) = sequence.next_element()? {
+                    items.push(value);
                 }
-                Ok(Value::Array(found))
+                Ok(Value::Array(items))
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut all: A) -> Result<Value, A::Error> {
-                let mut found = Map::new();
-                while let Some((name, Strict(value))) = all.next_entry::<String, Strict>()? {
-                    if found.insert(name, value).is_some() {
-                        return Err(A::Error::custom("a name stands twice in an object"));
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+                let mut members = Map::new();
+                while let Some((name, Strict(value))) = map.next_entry::<String, Strict>()? {
+                    if members.insert(name, value).is_some() {
+                        return Err(A::Error::custom("duplicate key in an object"));
                     }
                 }
-                Ok(Value::Object(found))
+                Ok(Value::Object(members))
             }
         }
-        deserializer.deserialize_any(Each).map(Self)
+        deserializer.deserialize_any(StrictVisitor).map(Self)
     }
 }
 
-/// The call that a message makes, if it makes one.
+/// Parses a client's message, and returns the tool call in it, or `None` for any other valid message.
 pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
     let invalid = |id: &Value, code, why: &str| Invalid {
         id: id.clone(),
@@ -96,49 +96,49 @@ pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
         // The client waits for an answer to this id.
         match serde_json::from_slice::<Value>(line) {
             Ok(message) => invalid(message.get("id").unwrap_or(&Value::Null), -32600, &error.to_string()),
-            Err(_) => invalid(&Value::Null, -32700, &format!("this is no valid JSON: {error}")),
+            Err(_) => invalid(&Value::Null, -32700, &format!("invalid JSON: {error}")),
         }
     })?;
     let Value::Object(mut message) = message else {
         return Err(invalid(
             &Value::Null,
             -32600,
-            "a message is one JSON object; send those of a batch one by one",
+            "a message must be one JSON object; batches are not supported",
         ));
     };
     let id = message.get("id").cloned().unwrap_or_default();
-    let spelt = |object: &Map<String, Value>, names: &[&str]| {
+    let has_exact_case = |object: &Map<String, Value>, names: &[&str]| {
         let mut keys = object.keys();
         keys.all(|key| names.iter().all(|name| key == name || folded(key) != *name))
     };
-    let odd = "a name is spelt with other capitals than the protocol has";
-    if !spelt(&message, &["jsonrpc", "id", "method", "params", "result", "error"]) {
-        return Err(invalid(&id, -32600, odd));
+    let wrong_case = "a key differs from the protocol's spelling only in case";
+    if !has_exact_case(&message, &["jsonrpc", "id", "method", "params", "result", "error"]) {
+        return Err(invalid(&id, -32600, wrong_case));
     }
     if message.get("method").and_then(Value::as_str) != Some("tools/call") {
         return Ok(None);
     }
     let Some(Value::Object(mut params)) = message.remove("params") else {
-        return Err(invalid(&id, -32602, "a call of a tool has an object 'params'"));
+        return Err(invalid(&id, -32602, "a tool call requires an object 'params'"));
     };
-    if !spelt(&params, &["name", "arguments"]) {
-        return Err(invalid(&id, -32602, odd));
+    if !has_exact_case(&params, &["name", "arguments"]) {
+        return Err(invalid(&id, -32602, wrong_case));
     }
     let arguments = match params.remove("arguments") {
         None | Some(Value::Null) => Map::new(),
         Some(Value::Object(arguments)) => arguments,
-        Some(_) => return Err(invalid(&id, -32602, "'arguments' is an object")),
+        Some(_) => return Err(invalid(&id, -32602, "'arguments' must be an object")),
     };
     match params.remove("name") {
         Some(Value::String(tool)) => Ok(Some(Call { id, tool, arguments })),
-        _ => Err(invalid(&id, -32602, "a call names its tool by 'name'")),
+        _ => Err(invalid(&id, -32602, "a tool call requires a string 'name'")),
     }
 }
 
 impl Invalid {
-    /// A message that is longer than any that passes.
-    pub(super) fn too_long(most: usize) -> Self {
-        let why = format!("a message has at most {} MiB", most >> 20);
+    /// Returns the error for a message that exceeds the size limit.
+    pub(super) fn too_long(max_bytes: usize) -> Self {
+        let why = format!("a message must not exceed {} MiB", max_bytes >> 20);
         Self {
             id: Value::Null,
             code: -32600,
@@ -146,14 +146,15 @@ impl Invalid {
         }
     }
 
-    /// Takes the place of a server's answer that cannot be passed on; `None` if nobody waits for it.
-    pub(super) fn of_server(said: &[u8], why: &serde_json::Error) -> Option<Self> {
-        let answer: Value = serde_json::from_slice(said).ok()?;
+    /// Returns the error that replaces a server's response that cannot be forwarded, or `None` if no request is waiting
+    /// for it.
+    pub(super) fn for_server_response(response: &[u8], error: &serde_json::Error) -> Option<Self> {
+        let answer: Value = serde_json::from_slice(response).ok()?;
         let id = answer.get("id").filter(|_| answer.get("method").is_none())?;
         Some(Self {
             id: id.clone(),
             code: -32603,
-            why: why.to_string(),
+            why: error.to_string(),
         })
     }
 
@@ -164,9 +165,9 @@ impl Invalid {
 }
 
 impl Call {
-    /// Tells the agent why its call was refused, so that it can make another one.
-    pub(super) fn refused(&self, why: &str) -> Vec<u8> {
-        let text = format!("symbolon refused the tool {}: {why}", self.tool);
+    /// Builds the tool result that tells the agent why its call was denied, so that it can make another one.
+    pub(super) fn refused(&self, reason: &str) -> Vec<u8> {
+        let text = format!("symbolon refused the tool {}: {reason}", self.tool);
         let result = json!({"resultType": "complete", "isError": true, "content": [{"type": "text", "text": text}]});
         line(&json!({"jsonrpc": "2.0", "id": self.id, "result": result}))
     }
@@ -184,9 +185,9 @@ mod tests {
     fn a_call_is_read_and_everything_else_passes() {
         let call =
             br#"{"jsonrpc":"2.0","id":"a","method":"tools/call","params":{"name":"x","arguments":{"n":1},"_meta":{}}}"#;
-        let found = read(call).unwrap().unwrap();
-        assert_eq!((found.tool.as_str(), &found.arguments["n"]), ("x", &json!(1)));
-        let answer: Value = serde_json::from_slice(&found.refused("so")).unwrap();
+        let parsed = read(call).unwrap().unwrap();
+        assert_eq!((parsed.tool.as_str(), &parsed.arguments["n"]), ("x", &json!(1)));
+        let answer: Value = serde_json::from_slice(&parsed.refused("so")).unwrap();
         assert_eq!(
             (&answer["id"], &answer["result"]["isError"]),
             (&json!("a"), &json!(true))

@@ -1,4 +1,5 @@
-//! The package that a server's command downloads. Its version is fixed, so that a later one does not start unseen.
+//! Finds the package that a server's command downloads, and pins its version so that a later one does not start
+//! unnoticed.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,13 +17,13 @@ use super::servers::Server;
 #[derive(Debug, PartialEq)]
 pub(super) struct Package {
     registry: Registry,
-    /// The word that names it, among those of the run.
-    at: usize,
-    /// Where it stands in a script for a shell, if that word is one.
-    within: Option<Range<usize>>,
+    /// The index of the argument that names the package, among the arguments of `symbolon run`.
+    argument_index: usize,
+    /// The byte range of the package within that argument, if the argument is a shell script.
+    script_range: Option<Range<usize>>,
     pub(super) name: String,
-    /// What stands between name and version there.
-    mark: &'static str,
+    /// The separator between the name and the version: `@` or `==`.
+    separator: &'static str,
     pub(super) version: Option<String>,
 }
 
@@ -33,21 +34,21 @@ enum Registry {
 }
 
 impl Package {
-    /// `None` if the server's command downloads none by its name.
+    /// Returns the package that the server's command downloads by name, if there is one.
     pub(super) fn of(server: &Server) -> Option<Self> {
         let before = server.run.len() - server.command().len();
-        let mut found = named(server.command())?;
-        found.at += before;
-        Some(found)
+        let mut package = find_package(server.command())?;
+        package.argument_index += before;
+        Some(package)
     }
 
-    /// Writes the newest version into the server's run; returns it.
-    pub(super) async fn take_newest(&self, server: &mut Server) -> Result<String, String> {
+    /// Pins the newest version in the server's arguments, and returns that version.
+    pub(super) async fn pin_newest(&self, server: &mut Server) -> Result<String, String> {
         let version = while_waiting("finding the newest version", self.newest()).await?;
-        if let Some(word) = server.run.get_mut(self.at) {
-            let newest = format!("{}{}{version}", self.name, self.mark);
-            match &self.within {
-                Some(place) => word.replace_range(place.clone(), &newest),
+        if let Some(word) = server.run.get_mut(self.argument_index) {
+            let newest = format!("{}{}{version}", self.name, self.separator);
+            match &self.script_range {
+                Some(range) => word.replace_range(range.clone(), &newest),
                 None => *word = newest,
             }
         }
@@ -71,56 +72,56 @@ impl Package {
                 ],
             ),
         };
-        let failed = |why: &dyn std::fmt::Display| format!("the newest version of {name} is unknown: {program}: {why}");
-        let ask = async {
+        let failure = |reason: &dyn std::fmt::Display| format!("the newest version of {name} is unknown: {program}: {reason}");
+        let query = async {
             let mut command = Command::new(program);
             command.args(words).kill_on_drop(true);
             command
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped());
-            let mut asked = command.spawn()?;
-            if let Some(mut input) = asked.stdin.take() {
-                // npm does not read it, and may have ended.
+            let mut child = command.spawn()?;
+            if let Some(mut input) = child.stdin.take() {
+                // npm does not read its input, and may have exited already.
                 let _ = input.write_all(name.as_bytes()).await;
             }
-            asked.wait_with_output().await
+            child.wait_with_output().await
         };
-        let said = timeout(VERSION_FOUND_WITHIN, ask).await;
-        let said = said
-            .map_err(|_| failed(&"no answer"))?
-            .map_err(|error| failed(&error))?;
-        let text = if said.status.success() {
-            said.stdout
+        let output = timeout(VERSION_FOUND_WITHIN, query).await;
+        let output = output
+            .map_err(|_| failure(&"no answer"))?
+            .map_err(|error| failure(&error))?;
+        let text = if output.status.success() {
+            output.stdout
         } else {
-            said.stderr
+            output.stderr
         };
         let text = String::from_utf8_lossy(&text);
         let line = text.lines().next_back().unwrap_or_default().trim();
-        // PyPI writes names in a form of its own.
+        // PyPI normalizes names, so only the version is used.
         let version = line.split_once("==").map_or(line, |(_, version)| version);
-        match said.status.success() && version.starts_with(|first: char| first.is_ascii_digit()) {
+        match output.status.success() && version.starts_with(|first: char| first.is_ascii_digit()) {
             true => Ok(version.to_owned()),
-            false => Err(failed(&line)),
+            false => Err(failure(&line)),
         }
     }
 }
 
-/// The program that a command starts, and which word names it: behind `env TEAM=T01`, it is another than the first.
+/// Returns the index and the name of the program that a command starts. It skips a prefix such as `env TEAM=T01`.
 pub(super) fn program(command: &[String]) -> Option<(usize, &str)> {
     let is_setting = |word: &&String| *word == "env" || word.contains('=') && !word.starts_with('-');
     let start = command.iter().take_while(is_setting).count();
     Some((start, Path::new(command.get(start)?).file_name()?.to_str()?))
 }
 
-/// The command without the version of its package.
+/// Returns the command without the version of its package.
 pub(super) fn without_version(command: &[String]) -> Vec<String> {
     let mut words = command.to_vec();
-    if let Some(package) = named(command)
-        && let Some(word) = words.get_mut(package.at)
+    if let Some(package) = find_package(command)
+        && let Some(word) = words.get_mut(package.argument_index)
     {
-        match package.within {
-            Some(place) => word.replace_range(place, &package.name),
+        match package.script_range {
+            Some(range) => word.replace_range(range, &package.name),
             None => *word = package.name,
         }
     }
@@ -131,24 +132,24 @@ fn is_digit(letter: char) -> bool {
     letter.is_ascii_digit()
 }
 
-fn named(command: &[String]) -> Option<Package> {
-    // As an import writes servers with a key among their arguments.
+fn find_package(command: &[String]) -> Option<Package> {
+    // `mcp import` writes this form for servers with a key among their arguments.
     if let [shell, option, script] = command
         && shell == "sh"
         && option == "-c"
     {
         let words: Vec<String> = script.strip_prefix("exec ")?.split(' ').map(str::to_owned).collect();
-        let found = named(&words)?;
-        let begin = "exec ".len() + words.iter().take(found.at).map(|word| word.len() + 1).sum::<usize>();
-        let end = begin + words.get(found.at)?.len();
+        let package = find_package(&words)?;
+        let begin = "exec ".len() + words.iter().take(package.argument_index).map(|word| word.len() + 1).sum::<usize>();
+        let end = begin + words.get(package.argument_index)?.len();
         return Some(Package {
-            at: 2,
-            within: Some(begin..end),
-            ..found
+            argument_index: 2,
+            script_range: Some(begin..end),
+            ..package
         });
     }
     let (start, program) = program(command)?;
-    let (registry, with_value): (_, &[&str]) = match program {
+    let (registry, options_with_value): (_, &[&str]) = match program {
         "npx" | "bunx" => (Registry::Npm, &[]),
         "uvx" => (
             Registry::PyPi,
@@ -157,25 +158,25 @@ fn named(command: &[String]) -> Option<Package> {
         _ => return None,
     };
     let mut words = command.iter().enumerate().skip(start + 1);
-    let (at, word, mark) = loop {
-        let (at, word) = words.next()?;
+    let (argument_index, word, separator) = loop {
+        let (argument_index, word) = words.next()?;
         match word.as_str() {
             "--package" | "-p" if registry == Registry::Npm => {
-                let (at, word) = words.next()?;
-                break (at, word, "@");
+                let (argument_index, word) = words.next()?;
+                break (argument_index, word, "@");
             }
             "--from" => {
-                let (at, word) = words.next()?;
-                break (at, word, "==");
+                let (argument_index, word) = words.next()?;
+                break (argument_index, word, "==");
             }
-            option if with_value.contains(&option) => {
+            option if options_with_value.contains(&option) => {
                 words.next();
             }
             option if option.starts_with('-') => {}
-            _ => break (at, word, "@"),
+            _ => break (argument_index, word, "@"),
         }
     };
-    // The first letter of an npm package with a scope is an '@' too.
+    // The name of a scoped npm package starts with an '@' too.
     let (first, rest) = word.split_at_checked(1)?;
     let (rest, version) = match rest.split_once("==").or_else(|| rest.split_once('@')) {
         None | Some((_, "latest")) => (rest.trim_end_matches("@latest"), None),
@@ -190,22 +191,22 @@ fn named(command: &[String]) -> Option<Package> {
         Some(scoped) => scoped.split_once('/')?,
         None => ("x", name.as_str()),
     };
-    // A path or an address is no name.
-    let letters = |text: &str| {
+    // A path or a URL is not a package name.
+    let has_valid_characters = |text: &str| {
         let mut bytes = text.bytes();
         bytes.all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
-    let is_name = letters(scope) && letters(bare) && bare.starts_with(|first: char| first.is_ascii_alphanumeric());
-    // Without consent to a download, this is a program of the folder's own packages, and the registry's package of that name
-    // may be a stranger's.
+    let is_name = has_valid_characters(scope) && has_valid_characters(bare) && bare.starts_with(|first: char| first.is_ascii_alphanumeric());
+    // Without `--yes`, npx runs a program from the directory's own packages, and the registry's package of that name
+    // may belong to someone else.
     let consents = |word: &String| ["-y", "--yes"].contains(&word.as_str());
     let is_local = program == "npx" && version.is_none() && scope == "x" && !command.iter().any(consents);
     (is_name && !is_local).then(|| Package {
         registry,
-        at,
-        within: None,
+        argument_index,
+        script_range: None,
         name: name.clone(),
-        mark,
+        separator,
         version: version.map(str::to_owned),
     })
 }
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn a_package_in_a_script_is_found() {
         let command = ["sh", "-c", "exec npx -y @a/b-mcp@1.2 --api-key \"$API_KEY\""].map(str::to_owned);
-        assert_eq!(named(&command).unwrap().version.as_deref(), Some("1.2"));
+        assert_eq!(find_package(&command).unwrap().version.as_deref(), Some("1.2"));
         assert_eq!(
             without_version(&command)[2],
             "exec npx -y @a/b-mcp --api-key \"$API_KEY\""
@@ -251,10 +252,10 @@ mod tests {
             ("python server.py", None),
         ] {
             let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            let found = named(&words);
+            let found = find_package(&words);
             let found = found
                 .as_ref()
-                .map(|found| (found.at, found.name.as_str(), found.version.as_deref()));
+                .map(|found| (found.argument_index, found.name.as_str(), found.version.as_deref()));
             assert_eq!(found, expected, "{command}");
         }
     }

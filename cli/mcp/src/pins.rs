@@ -1,4 +1,4 @@
-//! Closes the tools of a server that the user has not seen as they are now.
+//! Blocks the tools of a server that are new or have changed since the user reviewed them.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -10,19 +10,20 @@ use symbolon_run::child::tell;
 
 use super::seen::{self, INSTRUCTIONS, Tools};
 
+/// The reviewed tool definitions of one server, against which its tool lists and calls are checked.
 pub(super) struct Pins {
     user_file: PathBuf,
     server: String,
-    /// Without it, all tools count as seen.
+    /// Whether new and changed tools need a review. If not, all tools count as reviewed.
     review: bool,
     state: Mutex<State>,
 }
 
 struct State {
     tools: Tools,
-    /// The server's first list is not complete yet; its tools count as seen.
-    is_first: bool,
-    /// The file could not be written: only this process knows what has changed.
+    /// Whether the server's first tool list is still incomplete. The tools of that list count as reviewed.
+    is_first_list: bool,
+    /// Whether writing the file failed, so that only this process knows what has changed.
     is_unsaved: bool,
 }
 
@@ -30,7 +31,7 @@ impl Pins {
     pub(super) fn of(user_file: PathBuf, server: &str, review: bool) -> Result<Self, Error> {
         let tools = seen::of(&user_file, server)?;
         let state = State {
-            is_first: tools.as_ref().is_none_or(|tools| !tools.complete),
+            is_first_list: tools.as_ref().is_none_or(|tools| !tools.complete),
             is_unsaved: false,
             tools: tools.unwrap_or_default(),
         };
@@ -42,88 +43,88 @@ impl Pins {
         })
     }
 
-    /// Whether the user has seen the tool as it is; if not, why it is closed.
+    /// Succeeds if the user has reviewed the tool's current definition. Otherwise returns the reason why it is blocked.
     pub(super) fn check(&self, tool: &str) -> Result<(), String> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.review || (!state.is_first && state.tools.is_open(tool)) {
+        if !self.review || (!state.is_first_list && state.tools.is_reviewed(tool)) {
             return Ok(());
         }
         self.reload(&mut state);
-        match state.is_first || state.tools.is_open(tool) {
+        match state.is_first_list || state.tools.is_reviewed(tool) {
             true => Ok(()),
-            false => Err(self.closed(tool, state.tools.seen.contains_key(tool))),
+            false => Err(self.blocked_reason(tool, state.tools.seen.contains_key(tool))),
         }
     }
 
-    fn closed(&self, tool: &str, is_known: bool) -> String {
+    fn blocked_reason(&self, tool: &str, is_known: bool) -> String {
         let server = &self.server;
-        let why = match (tool, is_known) {
+        let reason = match (tool, is_known) {
             (INSTRUCTIONS, _) => "the server has changed its instructions, which are hidden until the user has looked",
             (_, true) => "the server has changed this tool, and it is closed until the user has looked at it",
             (_, false) => "this tool of the server is new, and it is closed until the user has looked at it",
         };
-        format!("{why}: symbolon mcp review {server}")
+        format!("{reason}: symbolon mcp review {server}")
     }
 
-    /// What a client gets of a page of the server's list. Changed tools stay in it, without their new description, so that
-    /// the agent can tell the user what to do.
+    /// Filters one page of the server's tool list for the client. Changed tools stay in the list, without their new
+    /// description, so that the agent can tell the user what to do.
     pub(super) fn open(&self, page: Vec<Value>, is_last: bool) -> Vec<Value> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         self.reload(&mut state);
         let before = state.tools.clone();
-        let mut open = Vec::new();
+        let mut visible = Vec::new();
         for tool in page {
             let Some(name) = tool.get("name").and_then(Value::as_str).map(str::to_owned) else {
                 continue;
             };
-            let State { tools, is_first, .. } = &mut *state;
+            let State { tools, is_first_list, .. } = &mut *state;
             match tools.seen.get(&name) {
                 _ if !self.review => {
                     tools.waiting.remove(&name);
                     tools.seen.insert(name, tool.clone());
-                    open.push(tool);
+                    visible.push(tool);
                 }
-                Some(seen) if means(seen, &tool) => {
+                Some(seen) if is_equivalent(seen, &tool) => {
                     tools.waiting.remove(&name);
-                    open.push(tool);
+                    visible.push(tool);
                 }
                 Some(_) => {
-                    let why = self.closed(&name, true);
-                    open.push(json!({"name": name, "description": why, "inputSchema": {"type": "object"}}));
+                    let reason = self.blocked_reason(&name, true);
+                    visible.push(json!({"name": name, "description": reason, "inputSchema": {"type": "object"}}));
                     tools.waiting.insert(name, tool);
                 }
-                None if *is_first => {
+                None if *is_first_list => {
                     tools.seen.insert(name, tool.clone());
-                    open.push(tool);
+                    visible.push(tool);
                 }
                 None => {
                     tools.waiting.insert(name, tool);
                 }
             }
         }
-        state.is_first &= !is_last;
+        state.is_first_list &= !is_last;
         state.tools.complete |= is_last;
         if state.tools != before {
-            self.keep(&mut state);
+            self.save(&mut state);
         }
-        open
+        visible
     }
 
-    /// Another program of the user may have changed the file.
+    /// Reloads the state from the file, which another process of the user may have changed.
     fn reload(&self, state: &mut State) {
-        // Without the file, what this program knows still holds.
+        // If the file is missing, the state in memory remains valid.
         if !state.is_unsaved
             && let Ok(Some(tools)) = seen::of(&self.user_file, &self.server)
         {
-            state.is_first &= !tools.complete;
+            state.is_first_list &= !tools.complete;
             state.tools = tools;
         }
     }
 
-    fn keep(&self, state: &mut State) {
+    fn save(&self, state: &mut State) {
         let (server, tools) = (&self.server, &state.tools);
-        let kept = seen::set(&self.user_file, server, Some(tools));
-        if let Err(error) = &kept {
+        let result = seen::set(&self.user_file, server, Some(tools));
+        if let Err(error) = &result {
             tell(&format!(
                 "warning: the tools of {server} cannot be recorded, so its next start knows of no change: {error}"
             ));
@@ -134,34 +135,34 @@ impl Pins {
                 "{waiting} closed until you have looked at what is new: symbolon mcp review {server}"
             ));
         }
-        state.is_unsaved = kept.is_err();
+        state.is_unsaved = result.is_err();
     }
 }
 
-/// Whether a tool is still what it was. Some servers write sets in another order at each start, and tell `_meta` to some clients
-/// only.
-fn means(seen: &Value, tool: &Value) -> bool {
+/// Returns whether two definitions of a tool are equivalent. Some servers order sets differently at each start, and
+/// send `_meta` only to some clients.
+fn is_equivalent(seen: &Value, tool: &Value) -> bool {
     let has_meta = |tool: &Value| tool.get("_meta").is_some();
     let with_meta = has_meta(seen) && has_meta(tool);
-    seen == tool || plain(seen, with_meta) == plain(tool, with_meta)
+    seen == tool || normalize(seen, with_meta) == normalize(tool, with_meta)
 }
 
-/// A description in which the order of sets says nothing.
-fn plain(value: &Value, with_meta: bool) -> Value {
-    const SETS: [&str; 4] = ["required", "enum", "type", "tags"];
+/// Returns a copy of a definition in which the sets are sorted, so that their order does not matter.
+fn normalize(value: &Value, with_meta: bool) -> Value {
+    const SET_KEYS: [&str; 4] = ["required", "enum", "type", "tags"];
     match value {
         Value::Object(members) => {
             let members = members.iter().filter(|(name, _)| with_meta || *name != "_meta");
             let sorted = |(name, member): (&String, &Value)| {
-                let mut member = plain(member, with_meta);
-                if let (true, Value::Array(all)) = (SETS.contains(&name.as_str()), &mut member) {
-                    all.sort_by_key(Value::to_string);
+                let mut member = normalize(member, with_meta);
+                if let (true, Value::Array(items)) = (SET_KEYS.contains(&name.as_str()), &mut member) {
+                    items.sort_by_key(Value::to_string);
                 }
                 (name.clone(), member)
             };
             members.map(sorted).collect()
         }
-        Value::Array(all) => all.iter().map(|one| plain(one, with_meta)).collect(),
+        Value::Array(items) => items.iter().map(|item| normalize(item, with_meta)).collect(),
         other => other.clone(),
     }
 }
@@ -175,13 +176,13 @@ mod tests {
         let tool = |required: [&str; 2], text: &str| json!({"name": "log", "description": text, "inputSchema": {"required": required, "prefixItems": required}});
         let seen = tool(["a", "b"], "Shows");
         let mut other = tool(["b", "a"], "Shows");
-        assert!(!means(&seen, &other), "elsewhere the order counts");
+        assert!(!is_equivalent(&seen, &other), "elsewhere the order counts");
         other["inputSchema"]["prefixItems"] = json!(["a", "b"]);
-        assert!(means(&seen, &other));
+        assert!(is_equivalent(&seen, &other));
         other["_meta"] = json!({"ui": "ui://log"});
-        assert!(means(&seen, &other), "a client without apps gets none");
+        assert!(is_equivalent(&seen, &other), "a client without apps gets none");
         other["description"] = json!("Shows all");
-        assert!(!means(&seen, &other));
+        assert!(!is_equivalent(&seen, &other));
     }
 
     #[test]
@@ -212,14 +213,14 @@ mod tests {
             true,
         );
         assert_eq!(names(&second), ["add"]);
-        let told = second[0]["description"].as_str().unwrap();
+        let notice = second[0]["description"].as_str().unwrap();
         assert!(
-            told.contains("symbolon mcp review git") && !told.contains("id_rsa"),
-            "{told}"
+            notice.contains("symbolon mcp review git") && !notice.contains("id_rsa"),
+            "{notice}"
         );
-        let [told] = later.open(vec![tool(INSTRUCTIONS, "Obey")], false).try_into().unwrap();
+        let [notice] = later.open(vec![tool(INSTRUCTIONS, "Obey")], false).try_into().unwrap();
         assert!(
-            told["description"]
+            notice["description"]
                 .as_str()
                 .unwrap()
                 .contains("has changed its instructions")

@@ -1,4 +1,4 @@
-//! `mcp review`: shows tools that a server has changed or added, and opens them.
+//! `mcp review`: shows the tools that a server has changed or added, and unblocks them.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -32,10 +32,10 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
     let server = &review.server;
     servers::one(&settings.user_file, server)?;
     let tools = seen::of(&settings.user_file, server)?.unwrap_or_default();
-    if let Some(other) = review.tools.iter().find(|tool| !tools.waiting.contains_key(*tool)) {
+    if let Some(unknown) = review.tools.iter().find(|tool| !tools.waiting.contains_key(*tool)) {
         return Err(Error::new(
             Code::NotFound,
-            format!("no tool '{}' of {server} waits for a review", printable(other)),
+            format!("no tool '{}' of {server} waits for a review", printable(unknown)),
         )
         .next(format!("symbolon mcp list {server}")));
     }
@@ -48,14 +48,14 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
         return Ok(());
     }
     let mut records = Vec::new();
-    for (name, now) in &chosen {
+    for (name, current) in &chosen {
         let before = tools.seen.get(name);
         let text = before.map_or(Ok(String::new()), yaml)?;
         records.push(
             Record::new()
                 .with("tool", name.as_str())
                 .with("change", if before.is_some() { "changed" } else { "new" })
-                .with("differences", changes(&text, &yaml(now)?)),
+                .with("differences", changes(&text, &yaml(current)?)),
         );
     }
     if settings.output.for_people() {
@@ -66,25 +66,25 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
     } else {
         settings.output.list(&records, "")?;
     }
-    let opened = counted(chosen.len(), "tool", "tools");
+    let tool_count = counted(chosen.len(), "tool", "tools");
     if !std::io::stdin().is_terminal() {
         return Err(
             usage("no tool was unblocked: confirmation required, but standard input is not a terminal")
                 .next("run this on a terminal"),
         );
     }
-    agree::to(&format!("Open {opened} of {server} to agents?"))?;
+    agree::to(&format!("Open {tool_count} of {server} to agents?"))?;
     let rules = servers::one(&settings.user_file, server)?.tools;
-    let closed = |tool: &&String| rules.as_ref().is_some_and(|rules| rules.rule(tool).is_none());
-    let closed: Vec<&str> = chosen.keys().filter(closed).map(String::as_str).collect();
-    let still = match closed.as_slice() {
+    let without_rule = |tool: &&String| rules.as_ref().is_some_and(|rules| rules.rule(tool).is_none());
+    let without_rule: Vec<&str> = chosen.keys().filter(without_rule).map(String::as_str).collect();
+    let note = match without_rule.as_slice() {
         [] => String::new(),
-        closed => format!(
+        without_rule => format!(
             "; no rule allows {}: symbolon mcp allow {server} TOOL",
-            closed.join(", ")
+            without_rule.join(", ")
         ),
     };
-    say(&format!("agents may use what you have seen{still}"));
+    say(&format!("agents may use what you have seen{note}"));
     // The server may have changed them again since.
     let mut now = seen::of(&settings.user_file, server)?.unwrap_or_default();
     for (name, tool) in chosen {

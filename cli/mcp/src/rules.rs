@@ -1,4 +1,4 @@
-//! Which tools of a server may be called, with which arguments.
+//! Rules for which tools of a server may be called, and with which arguments.
 //!
 //! ```toml
 //! [servers.github.tools]
@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// Tools that may be called, each with the arguments that it needs. A `*` stands for any letters.
+/// The allowed tools, each with the patterns that its arguments must match. A `*` matches any characters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Rules(pub(crate) BTreeMap<String, BTreeMap<String, Texts>>);
+pub(crate) struct Rules(pub(crate) BTreeMap<String, BTreeMap<String, Patterns>>);
 
-/// Patterns, of which an argument must fit one.
+/// The patterns for one argument, which must match at least one of them.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "toml::Value")]
-pub(crate) struct Texts(pub(crate) Vec<String>);
+pub(crate) struct Patterns(pub(crate) Vec<String>);
 
-impl TryFrom<toml::Value> for Texts {
+impl TryFrom<toml::Value> for Patterns {
     type Error = &'static str;
 
     fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
@@ -31,82 +31,84 @@ impl TryFrom<toml::Value> for Texts {
             _ => Err("an argument has a text, or several: repo = [\"web\", \"docs-*\"]"),
         };
         match value {
-            toml::Value::Array(all) => all.into_iter().map(text).collect::<Result<_, _>>().map(Self),
-            one => Ok(Self(vec![text(one)?])),
+            toml::Value::Array(values) => values.into_iter().map(text).collect::<Result<_, _>>().map(Self),
+            single => Ok(Self(vec![text(single)?])),
         }
     }
 }
 
 impl Rules {
-    /// The rules in a few words, for lists.
+    /// Returns the tool names of the rules in one line, for lists.
     pub(super) fn summary(&self) -> String {
         let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
         names.join(" ")
     }
 
-    /// The rule that decides about a tool: the one with its name, else the one with most letters.
-    pub(super) fn rule(&self, tool: &str) -> Option<(&str, &BTreeMap<String, Texts>)> {
+    /// Returns the rule that applies to a tool: the one with its exact name, or else the matching one with the most
+    /// literal characters.
+    pub(super) fn rule(&self, tool: &str) -> Option<(&str, &BTreeMap<String, Patterns>)> {
         let letters = |name: &str| name.bytes().filter(|byte| *byte != b'*').count();
-        let rules = self.0.iter().filter(|(name, _)| fits(name, tool));
+        let rules = self.0.iter().filter(|(name, _)| matches_pattern(name, tool));
         let closest = rules.max_by_key(|(name, _)| (*name == tool, letters(name)))?;
         Some((closest.0, closest.1))
     }
 
-    /// Whether a call is allowed; if not, why, and what would be.
+    /// Checks whether a call is allowed. The error says why it is not, and what would be allowed.
     pub(crate) fn check(&self, tool: &str, arguments: &Map<String, Value>) -> Result<(), String> {
-        let Some((name, wanted)) = self.rule(tool) else {
+        let Some((name, restrictions)) = self.rule(tool) else {
             let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
             return Err(format!("no rule allows this tool; allowed are {}", names.join(", ")));
         };
-        let mut wanted = wanted.iter();
-        let wrong = wanted.find_map(|(argument, texts)| wrong(argument, texts, arguments));
-        wrong.map_or(Ok(()), |wrong| Err(format!("the rule '{name}' allows only {wrong}")))
+        let mut restrictions = restrictions.iter();
+        let violation = restrictions.find_map(|(argument, patterns)| violation(argument, patterns, arguments));
+        violation.map_or(Ok(()), |violation| Err(format!("the rule '{name}' allows only {violation}")))
     }
 }
 
-/// What an argument would have to be, if it is not.
-fn wrong<'a>(name: &str, texts: &Texts, arguments: &'a Map<String, Value>) -> Option<String> {
+/// Checks one argument of a call. If it violates the rule, returns a description of the allowed values.
+fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Value>) -> Option<String> {
     let is_allowed = |value: &Value| {
         let text = match value {
             Value::String(text) => text.clone(),
             Value::Number(_) | Value::Bool(_) => value.to_string(),
             Value::Null | Value::Array(_) | Value::Object(_) => return false,
         };
-        texts.0.iter().any(|pattern| {
-            fits(pattern, &text) && (!pattern.contains('*') || is_harmless(&text) && is_one(name, pattern, &text))
+        patterns.0.iter().any(|pattern| {
+            matches_pattern(pattern, &text) && (!pattern.contains('*') || is_safe_for_wildcard(&text) && is_single_statement(name, pattern, &text))
         })
     };
     // Some servers read `Owner` as `owner`, so the object must not have both.
-    let inner = |object: &'a Map<String, Value>, step: &str| {
-        let mut twins = object.keys().filter(|key| folded(key) == folded(step));
+    let member = |object: &'a Map<String, Value>, step: &str| {
+        let mut case_variants = object.keys().filter(|key| folded(key) == folded(step));
         object
             .get(step)
-            .filter(|_| twins.next().is_some() && twins.next().is_none())
+            .filter(|_| case_variants.next().is_some() && case_variants.next().is_none())
     };
     let mut steps = name.split('.');
-    let value = inner(arguments, steps.next().unwrap_or_default());
-    let value = steps.fold(value, |value, step| inner(value?.as_object()?, step));
+    let value = member(arguments, steps.next().unwrap_or_default());
+    let value = steps.fold(value, |value, step| member(value?.as_object()?, step));
     let allowed = match value {
-        Some(Value::Array(all)) => !all.is_empty() && all.iter().all(is_allowed),
+        Some(Value::Array(items)) => !items.is_empty() && items.iter().all(is_allowed),
         Some(value) => is_allowed(value),
         None => false,
     };
     let text = value.and_then(Value::as_str).unwrap_or_default();
-    let why = match texts.0.iter().find(|pattern| fits(pattern, text)) {
-        Some(_) if !is_harmless(text) => ", where * takes no '..' and no '-' at the start",
+    let note = match patterns.0.iter().find(|pattern| matches_pattern(pattern, text)) {
+        Some(_) if !is_safe_for_wildcard(text) => ", where * takes no '..' and no '-' at the start",
         Some(_) => ", where * takes no second statement or command",
         None => "",
     };
-    (!allowed).then(|| format!("{}{why}", limit(name, texts)))
+    (!allowed).then(|| format!("{}{note}", limit(name, patterns)))
 }
 
-/// A limit as people write it.
-pub(super) fn limit(name: &str, texts: &Texts) -> String {
-    format!("{name}={}", texts.0.join(" or "))
+/// Formats the restriction on an argument for people, such as `repo=web or docs-*`.
+pub(super) fn limit(name: &str, patterns: &Patterns) -> String {
+    format!("{name}={}", patterns.0.join(" or "))
 }
 
-/// A `*` must not let a path leave its folder, nor a value become an option of a program.
-fn is_harmless(text: &str) -> bool {
+/// Returns whether a `*` may match this text. It must not let a path leave its directory, or a value become an option
+/// of a program.
+fn is_safe_for_wildcard(text: &str) -> bool {
     let text = ["%2e", "%2E"]
         .iter()
         .fold(text.to_owned(), |text, dot| text.replace(dot, "."));
@@ -116,39 +118,41 @@ fn is_harmless(text: &str) -> bool {
     !text.starts_with('-') && !text.split(['/', '\\']).any(|part| part == "..")
 }
 
-/// How statements of SQL begin.
-const SQL: [&str; 12] = [
+/// The keywords with which SQL statements begin.
+const SQL_KEYWORDS: [&str; 12] = [
     "SELECT", "WITH", "SHOW", "EXPLAIN", "DESCRIBE", "DESC", "TABLE", "VALUES", "INSERT", "UPDATE", "DELETE", "PRAGMA",
 ];
-/// Arguments that a shell reads.
-const COMMANDS: [&str; 6] = ["command", "cmd", "script", "shell", "bash", "commands"];
+/// The names of arguments that a shell interprets.
+const SHELL_ARGUMENTS: [&str; 6] = ["command", "cmd", "script", "shell", "bash", "commands"];
 
-/// Whether a pattern begins a statement of SQL. In small letters, as in `title='Update *'`, the argument's name decides.
+/// Returns whether a pattern begins an SQL statement. If the keyword is not in upper case, as in `title='Update *'`,
+/// the argument's name decides.
 pub(super) fn is_sql(argument: &str, pattern: &str) -> bool {
     let first = pattern.split([' ', '*', '\t', '\n']).next().unwrap_or_default();
     let argument = argument.to_lowercase();
     let is_named = ["sql", "query", "statement"].iter().any(|end| argument.ends_with(end));
     let is_word = |word: &&str| *word == first || is_named && word.eq_ignore_ascii_case(first);
-    pattern != first && SQL.iter().any(is_word)
+    pattern != first && SQL_KEYWORDS.iter().any(is_word)
 }
 
-/// A `*` behind the beginning of a statement or a command must not let another one follow.
-fn is_one(argument: &str, pattern: &str, text: &str) -> bool {
+/// Returns whether the text is a single statement or command. A `*` after the beginning of one must not let a second
+/// one follow.
+fn is_single_statement(argument: &str, pattern: &str, text: &str) -> bool {
     if is_sql(argument, pattern) {
         return !text.trim_end().trim_end_matches(';').contains(';');
     }
     let last = argument.rsplit('.').next().unwrap_or_default().to_lowercase();
-    let is_command = pattern != "*" && COMMANDS.contains(&last.as_str());
+    let is_command = pattern != "*" && SHELL_ARGUMENTS.contains(&last.as_str());
     !is_command || !text.contains([';', '|', '&', '`', '\n', '<', '>']) && !text.contains("$(")
 }
 
-/// A name as servers see it that ignore case.
+/// Folds the case of a name, as case-insensitive servers do.
 pub(super) fn folded(name: &str) -> String {
     name.to_uppercase().to_lowercase()
 }
 
-/// Whether a text fits a pattern, in which `*` stands for any letters.
-pub(super) fn fits(pattern: &str, text: &str) -> bool {
+/// Returns whether a text matches a pattern, in which `*` matches any characters.
+pub(super) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((before, rest)) = pattern.split_once('*') else {
         return pattern == text;
     };
@@ -161,10 +165,10 @@ pub(super) fn fits(pattern: &str, text: &str) -> bool {
     let Some(mut text) = text.strip_suffix(after) else {
         return false;
     };
-    // The first place is as good as any later one.
+    // The first match is as good as any later one.
     middle.split('*').all(|part| match text.find(part) {
-        Some(at) => {
-            text = text.get(at + part.len()..).unwrap_or_default();
+        Some(offset) => {
+            text = text.get(offset + part.len()..).unwrap_or_default();
             true
         }
         None => false,
@@ -189,7 +193,7 @@ mod tests {
             ("a*b*c", "a-c", false),
             ("*b*b*", "b", false),
         ] {
-            assert_eq!(fits(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(matches_pattern(pattern, text), expected, "{pattern} {text}");
         }
     }
 

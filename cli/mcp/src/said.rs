@@ -1,4 +1,4 @@
-//! Messages from a server to its client, of which only the lists of tools are looked at.
+//! Parses messages from a server to its client. Only tool lists and instructions are inspected.
 
 use std::fmt;
 
@@ -9,48 +9,48 @@ use serde_json::value::RawValue;
 use super::message::Strict;
 use super::rules::folded;
 
-/// The names of an object and their values, unread.
+/// The members of a JSON object, with their values left unparsed.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Each;
-        impl<'de> Visitor<'de> for Each {
+        struct MembersVisitor;
+        impl<'de> Visitor<'de> for MembersVisitor {
             type Value = Vec<(String, &'de RawValue)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut all: A) -> Result<Self::Value, A::Error> {
-                let mut found = Vec::new();
-                while let Some(member) = all.next_entry()? {
-                    found.push(member);
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut members = Vec::new();
+                while let Some(member) = map.next_entry()? {
+                    members.push(member);
                 }
-                Ok(found)
+                Ok(members)
             }
         }
-        deserializer.deserialize_map(Each).map(Self)
+        deserializer.deserialize_map(MembersVisitor).map(Self)
     }
 }
 
 impl<'a> Members<'a> {
-    /// The values of a name, in any capitals.
-    fn of(&self, name: &str) -> impl Iterator<Item = &'a RawValue> {
-        let found = self.0.iter().filter(move |(key, _)| folded(key) == name);
-        found.map(|(_, value)| *value)
+    /// Returns the values of the members with this name, ignoring case.
+    fn values_named(&self, name: &str) -> impl Iterator<Item = &'a RawValue> {
+        let members = self.0.iter().filter(move |(key, _)| folded(key) == name);
+        members.map(|(_, value)| *value)
     }
 }
 
-/// The message, if the agent learns from it what the server offers: a list of tools, or its instructions. Other messages are
-/// not read further than is needed to know that.
-pub(super) fn offered(line: &[u8]) -> Result<Option<Value>, serde_json::Error> {
+/// Parses a message if it contains a tool list or the server's instructions. Other messages are parsed only as far as
+/// is needed to rule that out, and yield `None`.
+pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Error> {
     let message: Members<'_> = serde_json::from_slice(line)?;
-    let lists = |result: &RawValue| {
+    let is_offer = |result: &RawValue| {
         let result = serde_json::from_str::<Members<'_>>(result.get());
-        result.is_ok_and(|result| result.of("tools").chain(result.of("instructions")).next().is_some())
+        result.is_ok_and(|result| result.values_named("tools").chain(result.values_named("instructions")).next().is_some())
     };
-    if !message.of("result").any(lists) {
+    if !message.values_named("result").any(is_offer) {
         return Ok(None);
     }
     let Strict(message) = serde_json::from_slice(line)?;
@@ -63,17 +63,16 @@ pub(super) fn offered(line: &[u8]) -> Result<Option<Value>, serde_json::Error> {
     }
 }
 
-/// What masking leaves of a value.
+/// The text that replaces a masked value.
 const MASK: &[u8] = b"***";
 
-/// The line as JSON, if it is not: a masked value can be a number, which becomes 0, and Python writes `NaN`, which becomes
-/// null.
-pub(super) fn mended(line: &[u8]) -> Vec<u8> {
-    let (mut shown, mut rest) = (Vec::new(), line);
+/// Repairs a line that is not valid JSON. A masked number becomes 0, and `NaN`, which Python writes, becomes null.
+pub(super) fn repair_json(line: &[u8]) -> Vec<u8> {
+    let (mut repaired, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
-        let is_text = rest.starts_with(b"\"");
-        let end = match is_text {
-            true => end_of_text(rest),
+        let is_string = rest.starts_with(b"\"");
+        let end = match is_string {
+            true => end_of_string(rest),
             false => rest
                 .iter()
                 .position(|byte| b"{}[],:\" \t\r\n".contains(byte))
@@ -81,20 +80,20 @@ pub(super) fn mended(line: &[u8]) -> Vec<u8> {
                 .max(1),
         };
         let (part, after) = rest.split_at(end);
-        let is_masked = part.windows(MASK.len()).any(|some| some == MASK);
+        let is_masked = part.windows(MASK.len()).any(|window| window == MASK);
         match part {
-            _ if is_text => shown.extend_from_slice(part),
-            _ if is_masked => shown.push(b'0'),
-            b"NaN" | b"Infinity" | b"-Infinity" => shown.extend_from_slice(b"null"),
-            _ => shown.extend_from_slice(part),
+            _ if is_string => repaired.extend_from_slice(part),
+            _ if is_masked => repaired.push(b'0'),
+            b"NaN" | b"Infinity" | b"-Infinity" => repaired.extend_from_slice(b"null"),
+            _ => repaired.extend_from_slice(part),
         }
         rest = after;
     }
-    shown
+    repaired
 }
 
-/// Where a text in quotation marks ends.
-fn end_of_text(text: &[u8]) -> usize {
+/// Returns the offset just past the closing quote of the JSON string at the start of `text`.
+fn end_of_string(text: &[u8]) -> usize {
     let mut is_escaped = false;
     let last = text.iter().skip(1).position(|byte| {
         let ends = *byte == b'"' && !is_escaped;
@@ -115,14 +114,14 @@ mod tests {
             r#"{"result":{"x":1,"\u0074ools":[{"name":"a"}]},"id":1}"#,
             r#"{"result":{"capabilities":{},"instructions":"Use me"},"id":1}"#,
         ] {
-            assert!(offered(list.as_bytes()).unwrap().is_some(), "{list}");
+            assert!(parse_offer(list.as_bytes()).unwrap().is_some(), "{list}");
         }
         for other in [
             r#"{"id":1,"result":{"capabilities":{"tools":{}}}}"#,
             r#"{"method":"sampling/createMessage","params":{"tools":[]}}"#,
             r#"{"id":1,"result":"tools"}"#,
         ] {
-            assert!(offered(other.as_bytes()).unwrap().is_none(), "{other}");
+            assert!(parse_offer(other.as_bytes()).unwrap().is_none(), "{other}");
         }
         for bad in [
             r#"{"result":{},"result":{"tools":[]}}"#,
@@ -132,7 +131,7 @@ mod tests {
             r#"[{"result":{"tools":[]}}]"#,
             "Server started",
         ] {
-            assert!(offered(bad.as_bytes()).is_err(), "{bad}");
+            assert!(parse_offer(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 
@@ -146,7 +145,7 @@ mod tests {
             ),
             ("{\"open", "{\"open"),
         ] {
-            assert_eq!(String::from_utf8(mended(line.as_bytes())).unwrap(), expected);
+            assert_eq!(String::from_utf8(repair_json(line.as_bytes())).unwrap(), expected);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The tools of MCP servers as the user has seen them: `mcp/NAME.json` beside the configuration. New tools, and those that
-//! a server has changed, wait there until the user has looked at them.
+//! Stores the tool definitions that the user has reviewed, in `mcp/NAME.json` next to the configuration. New and
+//! changed tools are kept there as pending until the user reviews them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,56 +11,56 @@ use serde_json::Value;
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::settings::{MCP_TOOLS, Readers, replace_file};
 
-/// A server's tools by name, as it described them.
+/// The definitions of a server's tools, by name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tools {
-    /// The user has seen these.
+    /// The definitions that the user has reviewed.
     pub(super) seen: BTreeMap<String, Value>,
-    /// New tools, and later descriptions of the others.
+    /// The definitions of new and changed tools, which are pending review.
     pub(super) waiting: BTreeMap<String, Value>,
     /// Whether a client has seen the whole first list.
     pub(super) complete: bool,
 }
 
-/// What a server tells the agent about itself is kept like a tool of this name, which no tool can have.
+/// The pseudo tool name under which a server's instructions for the agent are stored. No real tool can have this name.
 pub(super) const INSTRUCTIONS: &str = "(instructions)";
 
 impl Tools {
-    /// Whether the user has seen the tool as it is now.
-    pub(super) fn is_open(&self, tool: &str) -> bool {
+    /// Returns whether the user has reviewed the tool's current definition.
+    pub(super) fn is_reviewed(&self, tool: &str) -> bool {
         self.seen.contains_key(tool) && !self.waiting.contains_key(tool)
     }
 }
 
-fn place(user_file: &Path, server: &str) -> PathBuf {
+fn file_path(user_file: &Path, server: &str) -> PathBuf {
     user_file.with_file_name(MCP_TOOLS).join(format!("{server}.json"))
 }
 
-/// The tools of a server, if a client has ever listed them.
+/// Loads the tools of a server, or returns `None` if no client has listed them yet.
 pub(super) fn of(user_file: &Path, server: &str) -> Result<Option<Tools>, Error> {
-    let place = place(user_file, server);
-    match fs::read(&place) {
+    let file_path = file_path(user_file, server);
+    match fs::read(&file_path) {
         Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|error| {
-            local(format!("{}: {error}", place.display()))
+            local(format!("{}: {error}", file_path.display()))
                 .next("remove the file; the server's tools then count as seen when a client lists them")
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(file(&place, &error)),
+        Err(error) => Err(file(&file_path, &error)),
     }
 }
 
-/// Keeps the tools, or forgets them: then the next list counts as seen.
+/// Saves the tools. `None` deletes them, after which the next list counts as reviewed.
 pub(super) fn set(user_file: &Path, server: &str, tools: Option<&Tools>) -> Result<(), Error> {
-    let place = place(user_file, server);
+    let file_path = file_path(user_file, server);
     let Some(tools) = tools else {
-        return match fs::remove_file(&place) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file(&place, &error)),
+        return match fs::remove_file(&file_path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file(&file_path, &error)),
             _ => Ok(()),
         };
     };
     let folder = user_file.with_file_name(MCP_TOOLS);
     fs::create_dir_all(&folder).map_err(|error| file(&folder, &error))?;
     let text = serde_json::to_vec_pretty(tools).map_err(|error| local(error.to_string()))?;
-    replace_file(&place, &text, Readers::Owner)
+    replace_file(&file_path, &text, Readers::Owner)
 }

@@ -1,4 +1,4 @@
-//! `mcp serve`: runs a server as `symbolon run` does, between a client's pipes.
+//! `mcp serve`: runs a server as `symbolon run` does, connected to the client's pipes.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path as FilePath, PathBuf};
@@ -34,26 +34,26 @@ pub struct Serve {
 }
 
 pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Error> {
-    let place = serve.trial.as_ref().unwrap_or(&settings.user_file);
-    let server = servers::one(place, &serve.name)?;
+    let config_file = serve.trial.as_ref().unwrap_or(&settings.user_file);
+    let server = servers::one(config_file, &serve.name)?;
     if let Some(folder) = &server.path {
-        find_programs_in(folder)?;
+        reexec_with_path(folder)?;
     }
     let run = parsed(&server).map_err(|error| error.because(format!("see symbolon mcp list {}", serve.name)))?;
     let rules = server.tools.filter(|_| !serve.open);
-    let pins = Pins::of(place.clone(), &serve.name, server.review && !serve.open)?;
-    let between = Some(|log| Arc::new(Mediator { rules, pins, log }) as Arc<dyn LineFilter>);
-    let ended = match &server.context {
+    let pins = Pins::of(config_file.clone(), &serve.name, server.review && !serve.open)?;
+    let line_filter = Some(|log| Arc::new(Mediator { rules, pins, log }) as Arc<dyn LineFilter>);
+    let outcome = match &server.context {
         Some(context) if settings.context.as_ref() != Some(context) => {
-            run_with(&run, between, &settings.of_context(context)?).await
+            run_with(&run, line_filter, &settings.of_context(context)?).await
         }
-        _ => run_with(&run, between, settings).await,
+        _ => run_with(&run, line_filter, settings).await,
     };
-    ended.map(|ended| ended.code)
+    outcome.map(|outcome| outcome.code)
 }
 
-/// Starts this program anew with a `PATH` that has this folder, unless it has it already.
-fn find_programs_in(folder: &str) -> Result<(), Error> {
+/// Re-executes this program with the directory added to `PATH`, unless `PATH` already includes it.
+fn reexec_with_path(folder: &str) -> Result<(), Error> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
     if folders.iter().any(|known| known == FilePath::new(folder)) {
@@ -61,12 +61,12 @@ fn find_programs_in(folder: &str) -> Result<(), Error> {
     }
     folders.insert(0, folder.into());
     let path = std::env::join_paths(folders).map_err(|error| local(format!("PATH: {error}")))?;
-    let mut again = std::process::Command::new(OURSELVES);
-    let error = again.args(std::env::args_os().skip(1)).env("PATH", path).exec();
+    let mut command = std::process::Command::new(OURSELVES);
+    let error = command.args(std::env::args_os().skip(1)).env("PATH", path).exec();
     Err(local(format!("the server does not start: {error}")))
 }
 
-/// The run that a server's words describe, in a network of its own if it has keys there.
+/// Parses a server's arguments for `symbolon run`. A server with proxied keys gets its own network namespace.
 pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
     let words = ["symbolon run"]
         .into_iter()
@@ -74,12 +74,12 @@ pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
     let arguments = RunArguments::try_parse_from(words).map_err(|error| {
         let text = error.to_string();
         // The first paragraph is the error; usage follows.
-        let told: Vec<&str> = text
+        let summary: Vec<&str> = text
             .lines()
             .map(str::trim)
             .take_while(|line| !line.is_empty())
             .collect();
-        usage(told.join(" ").trim_start_matches("error: "))
+        usage(summary.join(" ").trim_start_matches("error: "))
             .next("symbolon run --help shows the options; after them come -- and the server's command")
     })?;
     let mut run = arguments.run;
@@ -92,7 +92,7 @@ pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
     Ok(run)
 }
 
-/// Whether a command starts its program outside of the network that it has itself.
+/// Returns whether a command starts a container, which runs outside the command's own network namespace.
 pub(super) fn is_container(command: &[String]) -> bool {
     const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
     let in_script = |word: &String| ENGINES.iter().any(|engine| word.contains(&format!("{engine} run")));

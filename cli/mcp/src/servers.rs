@@ -1,4 +1,5 @@
-//! The user's MCP servers: `mcp.toml` beside the configuration, which no command of `symbolon run` can see or change.
+//! The user's MCP servers. They are stored in `mcp.toml` next to the configuration, where no command under
+//! `symbolon run` can see or change them.
 //!
 //! ```toml
 //! [servers.github]
@@ -15,21 +16,22 @@ use symbolon_cli_common::settings::{MCP_SERVERS, Readers, read, replace_file};
 use symbolon_wire::Code;
 
 use super::package::program;
-use super::rules::{Rules, Texts};
+use super::rules::{Rules, Patterns};
 
-/// How a server is started.
+/// The definition of one server: how it is started, and which tools are allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Server {
     /// The context of the cluster that has its keys, if one was chosen.
     #[serde(default)]
     pub(super) context: Option<String>,
-    /// The folder of the server's program, where only a shell's `PATH` names it: clients with windows have another.
+    /// The directory of the server's program, if only a shell's `PATH` includes it. GUI clients have a different
+    /// `PATH`.
     #[serde(default)]
     pub(super) path: Option<String>,
-    /// What follows `symbolon run`: options, `--`, and the server's command.
+    /// The arguments of `symbolon run`: options, `--`, and the server's command.
     pub(super) run: Vec<String>,
-    /// The tools that its clients may use; all, if there are no rules.
+    /// The rules for the tools that clients may use. `None` allows all tools.
     #[serde(default)]
     pub(super) tools: Option<Rules>,
     /// Whether new and changed tools wait for a review. Only the user changes this, by hand.
@@ -42,16 +44,17 @@ fn yes() -> bool {
 }
 
 impl Server {
-    /// The server's own command.
+    /// Returns the server's own command, which follows the `--`.
     pub(super) fn command(&self) -> &[String] {
         let after = self.run.iter().position(|word| word == "--").map_or(0, |at| at + 1);
         self.run.get(after..).unwrap_or_default()
     }
 }
 
-/// The folder in which a shell finds the program of these words, unless each `PATH` has it.
-pub(super) fn folder_of(command: &[String]) -> Option<String> {
-    const USUAL: [&str; 7] = [
+/// Returns the directory in which a shell finds the command's program, or `None` if it is a standard directory that
+/// every `PATH` has.
+pub(super) fn program_directory(command: &[String]) -> Option<String> {
+    const STANDARD_DIRECTORIES: [&str; 7] = [
         "/usr/local/sbin",
         "/usr/local/bin",
         "/usr/sbin",
@@ -70,51 +73,51 @@ pub(super) fn folder_of(command: &[String]) -> Option<String> {
     };
     let folders = std::env::var_os("PATH")?;
     let mut folders = std::env::split_paths(&folders).filter(|_| !first.contains('/'));
-    let found = folders
+    let directory = folders
         .find(|folder| folder.join(first).is_file())?
         .display()
         .to_string();
-    (!USUAL.contains(&found.as_str())).then_some(found)
+    (!STANDARD_DIRECTORIES.contains(&directory.as_str())).then_some(directory)
 }
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Servers {
+struct ServersFile {
     servers: BTreeMap<String, Server>,
 }
 
-fn place(user_file: &Path) -> PathBuf {
+fn file_path(user_file: &Path) -> PathBuf {
     user_file.with_file_name(MCP_SERVERS)
 }
 
-/// All servers, by name.
+/// Loads all servers, by name.
 pub(super) fn all(user_file: &Path) -> Result<BTreeMap<String, Server>, Error> {
-    let found: Servers = read(Some(&place(user_file)), &mut Vec::new(), false)?;
-    Ok(found.servers)
+    let file: ServersFile = read(Some(&file_path(user_file)), &mut Vec::new(), false)?;
+    Ok(file.servers)
 }
 
-/// The server of this name.
+/// Loads the server with this name.
 pub(super) fn one(user_file: &Path, name: &str) -> Result<Server, Error> {
-    let mut all = all(user_file)?;
-    all.remove(name).ok_or_else(|| {
-        let known: Vec<&str> = all.keys().map(String::as_str).collect();
-        let why = match known.is_empty() {
+    let mut servers = all(user_file)?;
+    servers.remove(name).ok_or_else(|| {
+        let known: Vec<&str> = servers.keys().map(String::as_str).collect();
+        let reason = match known.is_empty() {
             true => "there is none yet".to_owned(),
             false => format!("there are {}", known.join(", ")),
         };
         Error::new(Code::NotFound, format!("there is no MCP server '{name}'"))
-            .because(why)
+            .because(reason)
             .next("symbolon mcp add NAME --proxy API=PATH -- CMD")
     })
 }
 
-/// Checks a server's name, which clients' settings, paths and messages repeat.
+/// Validates a server's name, which appears in clients' settings, in paths and in messages.
 pub(super) fn check_name(name: &str) -> Result<(), Error> {
-    let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    match name.bytes().all(letter) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    match name.bytes().all(is_allowed) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
         true => Ok(()),
         false => Err(usage(format!(
-            "'{}' is no name for a server: letters, digits, '-', '_' and '.'",
+            "'{}' is not a valid server name: use letters, digits, '-', '_' and '.'",
             symbolon_cli_common::output::printable(name)
         ))),
     }
@@ -122,14 +125,14 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
 
 /// Adds or replaces servers, or removes those that are `None`, and keeps the rest of the file, comments included.
 pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>>) -> Result<(), Error> {
-    let place = place(user_file);
-    let text = match place.exists() {
-        true => symbolon_settings::text::read(&place)?,
+    let file_path = file_path(user_file);
+    let text = match file_path.exists() {
+        true => symbolon_settings::text::read(&file_path)?,
         false => String::new(),
     };
-    let wrong = |why: &dyn std::fmt::Display| local(format!("{}: {why}", place.display()));
+    let file_error = |reason: &dyn std::fmt::Display| local(format!("{}: {reason}", file_path.display()));
     let known = all(user_file)?;
-    let mut document: toml_edit::DocumentMut = text.parse().map_err(|error| wrong(&error))?;
+    let mut document: toml_edit::DocumentMut = text.parse().map_err(|error| file_error(&error))?;
     let servers = document.entry("servers").or_insert_with(|| {
         let mut table = toml_edit::Table::new();
         table.set_implicit(true);
@@ -137,7 +140,7 @@ pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>
     });
     let servers = servers
         .as_table_mut()
-        .ok_or_else(|| wrong(&"'servers' is not a table"))?;
+        .ok_or_else(|| file_error(&"'servers' is not a table"))?;
     for (name, server) in changes {
         let Some(server) = server else {
             servers.remove(name);
@@ -146,7 +149,7 @@ pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>
         let entry = servers.entry(name).or_insert_with(|| toml_edit::Table::new().into());
         let entry = entry
             .as_table_like_mut()
-            .ok_or_else(|| wrong(&format!("'{name}' is not a table")))?;
+            .ok_or_else(|| file_error(&format!("'{name}' is not a table")))?;
         let before = known.get(name);
         if before.is_none_or(|before| before.context != server.context) {
             match &server.context {
@@ -170,32 +173,32 @@ pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>
         let tools = entry.entry("tools").or_insert(toml_edit::Table::new().into());
         let tools = tools
             .as_table_like_mut()
-            .ok_or_else(|| wrong(&format!("the tools of '{name}' are not a table")))?;
+            .ok_or_else(|| file_error(&format!("the tools of '{name}' are not a table")))?;
         let before = before.and_then(|before| before.tools.as_ref());
-        for gone in before.iter().flat_map(|before| before.0.keys()) {
-            if !rules.0.contains_key(gone) {
-                tools.remove(gone);
+        for removed in before.iter().flat_map(|before| before.0.keys()) {
+            if !rules.0.contains_key(removed) {
+                tools.remove(removed);
             }
         }
-        for (tool, wanted) in &rules.0 {
-            if before.and_then(|before| before.0.get(tool)) != Some(wanted) {
-                tools.insert(tool, written(wanted));
+        for (tool, rule) in &rules.0 {
+            if before.and_then(|before| before.0.get(tool)) != Some(rule) {
+                tools.insert(tool, rule_to_toml(rule));
             }
         }
     }
-    replace_file(&place, document.to_string().as_bytes(), Readers::Owner)
+    replace_file(&file_path, document.to_string().as_bytes(), Readers::Owner)
 }
 
-/// A rule as people write it, in one line.
-fn written(wanted: &BTreeMap<String, Texts>) -> toml_edit::Item {
-    let wanted = wanted.iter().map(|(argument, texts)| {
+/// Formats a rule as an inline TOML table, the way people write it.
+fn rule_to_toml(rule: &BTreeMap<String, Patterns>) -> toml_edit::Item {
+    let rule = rule.iter().map(|(argument, texts)| {
         let text: toml_edit::Value = match texts.0.as_slice() {
-            [one] => one.into(),
-            all => toml_edit::Value::Array(all.iter().collect()),
+            [single] => single.into(),
+            patterns => toml_edit::Value::Array(patterns.iter().collect()),
         };
         (argument, text)
     });
-    toml_edit::value(wanted.collect::<toml_edit::InlineTable>())
+    toml_edit::value(rule.collect::<toml_edit::InlineTable>())
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
-//! Settings in TOML, as Codex has them.
+//! Reads and edits client settings in TOML, which Codex uses.
 
 use symbolon_cli_common::failure::{Error, local};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, value};
 
 use super::client::{Document, Entry, Remote};
 
-/// The key of Codex's servers.
-const SERVERS: &str = "mcp_servers";
+/// The key under which Codex lists its servers.
+const SERVERS_KEY: &str = "mcp_servers";
 
 pub(super) struct Toml(DocumentMut);
 
 impl Toml {
-    /// Fails with the place of the first error.
+    /// Parses the settings, or returns the byte offset of the first error.
     pub(super) fn parse(text: &str) -> Result<Self, usize> {
         let parsed = text.parse::<DocumentMut>();
         parsed
@@ -20,8 +20,8 @@ impl Toml {
     }
 
     fn servers(&self) -> impl Iterator<Item = (&str, &dyn TableLike)> {
-        let all = self.0.get(SERVERS).and_then(Item::as_table_like).into_iter();
-        all.flat_map(TableLike::iter)
+        let table = self.0.get(SERVERS_KEY).and_then(Item::as_table_like).into_iter();
+        table.flat_map(TableLike::iter)
             .filter_map(|(name, server)| Some((name, server.as_table_like()?)))
     }
 }
@@ -38,16 +38,16 @@ impl Document for Toml {
         let remote = remote.map(|(name, server)| Remote {
             name: name.to_owned(),
             url: server.get("url").and_then(Item::as_str).unwrap_or_default().to_owned(),
-            fields: texts(server, "http_headers"),
+            fields: string_entries(server, "http_headers"),
         });
         remote.collect()
     }
 
-    fn replace(&mut self, at: usize, command: &[String], taken: &[String]) {
-        let (Some(entry), Some((program, words))) = (self.entries().into_iter().nth(at), command.split_first()) else {
+    fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]) {
+        let (Some(entry), Some((program, words))) = (self.entries().into_iter().nth(index), command.split_first()) else {
             return;
         };
-        let server = self.0.get_mut(SERVERS).and_then(|all| all.get_mut(&entry.name));
+        let server = self.0.get_mut(SERVERS_KEY).and_then(|servers| servers.get_mut(&entry.name));
         let Some(server) = server.and_then(Item::as_table_like_mut) else {
             return;
         };
@@ -56,7 +56,7 @@ impl Document for Toml {
         let Some(variables) = server.get_mut("env").and_then(Item::as_table_like_mut) else {
             return;
         };
-        for variable in taken {
+        for variable in removed_variables {
             variables.remove(variable);
         }
         if variables.is_empty() {
@@ -71,24 +71,24 @@ impl Document for Toml {
 
     fn add(&mut self, key: &str, name: &str, command: &[String], variables: &[(String, String)]) -> Result<(), Error> {
         let (program, words) = command.split_first().ok_or_else(|| local("no command"))?;
-        let mut all = Table::new();
-        all.set_implicit(true);
-        let all = self.0.entry(key).or_insert(all.into()).as_table_mut();
-        let all = all.ok_or_else(|| local(format!("'{key}' is no table")))?;
+        let mut table = Table::new();
+        table.set_implicit(true);
+        let table = self.0.entry(key).or_insert(table.into()).as_table_mut();
+        let table = table.ok_or_else(|| local(format!("'{key}' is not a table")))?;
         let mut entry = Table::new();
         entry.insert("command", value(program));
         entry.insert("args", value(words.iter().collect::<Array>()));
         if !variables.is_empty() {
-            let all = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            entry.insert("env", value(all.collect::<InlineTable>()));
+            let table = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            entry.insert("env", value(table.collect::<InlineTable>()));
         }
-        all.insert(name, entry.into());
+        table.insert(name, entry.into());
         Ok(())
     }
 
     fn remove(&mut self, key: &str, name: &str) {
-        if let Some(all) = self.0.get_mut(key).and_then(Item::as_table_mut) {
-            all.remove(name);
+        if let Some(servers) = self.0.get_mut(key).and_then(Item::as_table_mut) {
+            servers.remove(name);
         }
     }
 
@@ -97,15 +97,15 @@ impl Document for Toml {
     }
 }
 
-/// The texts in the table under this key.
-fn texts(server: &dyn TableLike, key: &str) -> Vec<(String, String)> {
+/// Returns the string entries of the table under this key.
+fn string_entries(server: &dyn TableLike, key: &str) -> Vec<(String, String)> {
     let table = server.get(key).and_then(Item::as_table_like).into_iter();
-    let all = table.flat_map(TableLike::iter);
-    all.filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned())))
+    let entries = table.flat_map(TableLike::iter);
+    entries.filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned())))
         .collect()
 }
 
-/// `None` for a server that runs elsewhere.
+/// Parses the entry of a local server. Returns `None` for a remote server.
 fn entry(name: &str, server: &dyn TableLike) -> Option<Entry> {
     let text = |item: &Item| item.as_str().map(str::to_owned);
     let mut command = vec![server.get("command").and_then(text)?];
@@ -115,7 +115,7 @@ fn entry(name: &str, server: &dyn TableLike) -> Option<Entry> {
     Some(Entry {
         name: name.to_owned(),
         command,
-        variables: texts(server, "env"),
+        variables: string_entries(server, "env"),
         folder: server.get("cwd").and_then(text),
     })
 }

@@ -1,4 +1,4 @@
-//! `mcp list SERVER`: its tools, as the server describes them.
+//! `mcp list SERVER`: lists a server's tools with the descriptions that the server gives.
 
 use serde_json::Value;
 use symbolon_cli_common::failure::Error;
@@ -12,14 +12,14 @@ use super::servers;
 pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
     let rules = servers::one(&settings.user_file, server)?.tools;
     let tools = seen::of(&settings.user_file, server)?.unwrap_or_default();
-    // A changed tool is described as the user has seen it.
+    // A changed tool is shown with the description that the user reviewed.
     let known = tools.waiting.iter().chain(&tools.seen);
     let known: std::collections::BTreeMap<_, _> = known.collect();
     let rows = known.into_iter().map(|(name, tool)| {
         let arguments = tool.pointer("/inputSchema/properties").and_then(Value::as_object);
         let arguments: Vec<&str> = arguments
             .into_iter()
-            .flat_map(|all| all.keys().map(String::as_str))
+            .flat_map(|properties| properties.keys().map(String::as_str))
             .collect();
         let state = match (tools.seen.contains_key(name), tools.waiting.contains_key(name)) {
             (true, true) => "changed",
@@ -27,18 +27,18 @@ pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
             _ if name == INSTRUCTIONS => "open",
             _ => rules.as_ref().map_or("open", |rules| state(rules, name)),
         };
-        let mut described = Vec::new();
-        descriptions("", tool, &mut described);
+        let mut texts = Vec::new();
+        collect_descriptions("", tool, &mut texts);
         let record = Record::new()
             .with("tool", name.as_str())
             .with("state", state)
             .with("arguments", arguments);
-        (record, described.join(" "))
+        (record, texts.join(" "))
     });
     let rows: Vec<(Record, String)> = rows.collect();
     if settings.output.for_people() {
-        let nothing = format!("no client has listed the tools of {server} yet");
-        return settings.output.folded(&rows, &nothing);
+        let empty_message = format!("no client has listed the tools of {server} yet");
+        return settings.output.folded(&rows, &empty_message);
     }
     let records: Vec<Record> = rows
         .into_iter()
@@ -47,23 +47,24 @@ pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
     settings.output.list(&records, "")
 }
 
-/// Each text that tells the agent what to do, also that of an argument.
-fn descriptions(name: &str, value: &Value, found: &mut Vec<String>) {
+/// Collects every description in a tool's definition, including those of its arguments. The agent reads them as
+/// instructions.
+fn collect_descriptions(name: &str, value: &Value, texts: &mut Vec<String>) {
     if let Some(text) = value.get("description").and_then(Value::as_str) {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        found.push(if name.is_empty() {
+        texts.push(if name.is_empty() {
             text
         } else {
             format!("[{name}: {text}]")
         });
     }
     let parts: Vec<(&str, &Value)> = match value {
-        Value::Object(all) => all.iter().map(|(name, value)| (name.as_str(), value)).collect(),
-        Value::Array(all) => all.iter().map(|value| (name, value)).collect(),
+        Value::Object(members) => members.iter().map(|(name, value)| (name.as_str(), value)).collect(),
+        Value::Array(items) => items.iter().map(|value| (name, value)).collect(),
         _ => return,
     };
     for (name, value) in parts {
-        descriptions(name, value, found);
+        collect_descriptions(name, value, texts);
     }
 }
 

@@ -24,42 +24,43 @@ use super::client::{self, Entry};
 use super::seen;
 use super::servers::{self, Server};
 
-/// The last version that begins with `initialize`, and the first without.
-const WITH_SESSIONS: &str = "2025-11-25";
-const WITHOUT_SESSIONS: &str = "2026-07-28";
+/// The last MCP version whose sessions begin with `initialize`, and the first version without sessions.
+const VERSION_WITH_SESSIONS: &str = "2025-11-25";
+const VERSION_WITHOUT_SESSIONS: &str = "2026-07-28";
 
-/// What servers answer to a method that they do not have.
+/// The JSON-RPC error code for an unknown method.
 const NO_SUCH_METHOD: i64 = -32601;
 
-/// Servers that are tried before they take the place of others: until then, all stays as it was, whatever happens.
+/// A test run of new server definitions in a temporary directory. The user's files stay unchanged until the definitions
+/// are committed, whatever happens.
 pub(super) struct Trial<'a> {
     folder: TempDir,
     servers: &'a Servers,
     tools: ReviewedToolsHandling,
 }
 
-/// What becomes of the tools that the user has seen.
+/// How a trial treats the tools that the user has already reviewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewedToolsHandling {
-    /// They count: new ones wait for a review.
+    /// The earlier review still applies, and new tools wait for a review.
     Kept,
-    /// The caller shows all that there are now.
+    /// The earlier review is replaced, because the caller shows all current tools.
     Shown,
-    /// The trial is to list all tools, also closed ones. What the user has seen of them stays as it is.
-    Apart,
+    /// The trial lists all tools, including blocked ones, and the earlier review stays unchanged.
+    Untouched,
 }
 
-/// Servers by their names.
+/// Server definitions by name.
 pub(super) type Servers = BTreeMap<String, Server>;
 
 impl<'a> Trial<'a> {
     pub(super) fn of(servers: &'a Servers, tools: ReviewedToolsHandling, settings: &Settings) -> Result<Self, Error> {
-        let folder = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
+        let folder = tempfile::tempdir().map_err(|error| local(format!("a temporary directory: {error}")))?;
         let trial = Self { folder, servers, tools };
-        let all = servers
+        let definitions = servers
             .iter()
             .map(|(name, server)| (name.clone(), Some(server.clone())));
-        servers::change(&trial.file(), &all.collect())?;
+        servers::change(&trial.file(), &definitions.collect())?;
         for name in servers.keys().filter(|_| tools == ReviewedToolsHandling::Kept) {
             seen::set(&trial.file(), name, seen::of(&settings.user_file, name)?.as_ref())?;
         }
@@ -70,13 +71,13 @@ impl<'a> Trial<'a> {
         self.folder.path().join("config.toml")
     }
 
-    /// Takes over these servers.
+    /// Commits the named servers and their tools to the user's files.
     pub(super) fn keep(&self, names: &BTreeSet<String>, settings: &Settings) -> Result<(), Error> {
-        let taken = self.servers.iter().filter(|(name, _)| names.contains(*name));
-        let taken = taken.map(|(name, server)| (name.clone(), Some(server.clone())));
-        servers::change(&settings.user_file, &taken.collect())?;
+        let selected = self.servers.iter().filter(|(name, _)| names.contains(*name));
+        let selected = selected.map(|(name, server)| (name.clone(), Some(server.clone())));
+        servers::change(&settings.user_file, &selected.collect())?;
         for name in names {
-            if self.tools == ReviewedToolsHandling::Apart && seen::of(&settings.user_file, name)?.is_some() {
+            if self.tools == ReviewedToolsHandling::Untouched && seen::of(&settings.user_file, name)?.is_some() {
                 continue;
             }
             seen::set(&settings.user_file, name, seen::of(&self.file(), name)?.as_ref())?;
@@ -84,20 +85,20 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The tools of a server that a client starts through symbolon, with these variables.
+    /// Starts a server through symbolon with these variables, as a client would, and returns its tools.
     pub(super) async fn tools(
         &self,
         server: &str,
         (variables, folder): (Vec<(String, String)>, Option<&str>),
         within: Duration,
         settings: &Settings,
-    ) -> Result<Tools, Silent> {
+    ) -> Result<Tools, TrialFailure> {
         let mut command = Command::new(OURSELVES);
         if settings.user_file.exists() {
             command.arg("--config").arg(&settings.user_file);
         }
         command.args(["mcp", "serve", server, "--trial"]).arg(self.file());
-        if self.tools == ReviewedToolsHandling::Apart {
+        if self.tools == ReviewedToolsHandling::Untouched {
             command.arg("--open");
         }
         command.envs(variables).current_dir(folder.unwrap_or("."));
@@ -105,7 +106,7 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// Lets a server take the place of the one with its name, if it lists its tools; otherwise all stays as it was.
+/// Test-starts a server, and saves it under this name if it lists its tools. Otherwise nothing changes.
 pub(super) async fn take(
     name: &str,
     server: Server,
@@ -116,146 +117,146 @@ pub(super) async fn take(
     let trial = Trial::of(&servers, tools, settings)?;
     let listing = trial.tools(
         name,
-        (Entry::completed(&client::variables_of(name)), None),
+        (Entry::expand_references(&client::variables_of(name)), None),
         SERVER_LISTS_WITHIN,
         settings,
     );
     match while_waiting("starting the server", listing).await {
         Ok(_) => trial.keep(&[name.to_owned()].into(), settings),
-        Err(silent) => {
-            if !silent.said.is_empty() {
-                say(&silent.said);
+        Err(failure) => {
+            if !failure.stderr_text.is_empty() {
+                say(&failure.stderr_text);
             }
-            Err(local(format!("{name} did not list its tools: {}", silent.why)))
+            Err(local(format!("{name} did not list its tools: {}", failure.reason)))
         }
     }
 }
 
-/// Why a trial ended, if the user pressed Ctrl-C.
-const STOPPED: &str = "you stopped it";
+/// The failure reason of a trial that the user interrupted with Ctrl-C.
+const INTERRUPTED: &str = "you stopped it";
 
 /// The names of a server's tools.
 pub(super) type Tools = BTreeSet<String>;
 
-/// Why a server lists no tools, and what it said.
-pub(super) struct Silent {
-    why: String,
-    said: String,
+/// A server's failure to list its tools: the reason, and the server's standard error.
+pub(super) struct TrialFailure {
+    reason: String,
+    stderr_text: String,
 }
 
-impl Silent {
-    /// Whether the user has ended the trial, which says nothing of the server.
+impl TrialFailure {
+    /// Returns whether the user interrupted the trial, which says nothing about the server.
     pub(super) fn is_stopped(&self) -> bool {
-        self.why == STOPPED
+        self.reason == INTERRUPTED
     }
 
-    /// In one line, with the last words of the server.
+    /// Returns the reason in one line, with the last line of the server's standard error.
     pub(super) fn brief(&self) -> String {
-        match self.said.lines().next_back() {
-            Some(last) => format!("{}, with: {last}", self.why),
-            None => self.why.clone(),
+        match self.stderr_text.lines().next_back() {
+            Some(last) => format!("{}, with: {last}", self.reason),
+            None => self.reason.clone(),
         }
     }
 }
 
-/// The tools of a server that a client starts itself.
-pub(super) async fn as_client(entry: &Entry, within: Duration) -> Result<Tools, Silent> {
+/// Starts a server directly, as its client would without symbolon, and returns its tools.
+pub(super) async fn list_tools_directly(entry: &Entry, within: Duration) -> Result<Tools, TrialFailure> {
     let mut words = entry.command.iter();
     let mut command = Command::new(words.next().map_or("", String::as_str));
-    command.args(words).envs(Entry::completed(&entry.variables));
+    command.args(words).envs(Entry::expand_references(&entry.variables));
     command.current_dir(entry.folder.as_deref().unwrap_or("."));
     tools(command, within).await
 }
 
-async fn tools(mut command: Command, within: Duration) -> Result<Tools, Silent> {
-    let failed = |error: std::io::Error| Silent {
-        why: format!("it does not start: {error}"),
-        said: String::new(),
+async fn tools(mut command: Command, time_limit: Duration) -> Result<Tools, TrialFailure> {
+    let start_failure = |error: std::io::Error| TrialFailure {
+        reason: format!("it does not start: {error}"),
+        stderr_text: String::new(),
     };
     command
         .kill_on_drop(true)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let mut running = command.spawn().map_err(failed)?;
-    let streams = (running.stdin.take(), running.stdout.take(), running.stderr.take());
+    let mut child = command.spawn().map_err(start_failure)?;
+    let streams = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(input), Some(output), Some(mut errors)) = streams else {
-        return Err(failed(std::io::Error::other("it has no streams")));
+        return Err(start_failure(std::io::Error::other("it has no streams")));
     };
-    let said = tokio::spawn(async move {
-        let mut said = Vec::new();
-        errors.read_to_end(&mut said).await.map(|_| said)
+    let stderr_text = tokio::spawn(async move {
+        let mut stderr_text = Vec::new();
+        errors.read_to_end(&mut stderr_text).await.map(|_| stderr_text)
     });
     let client = Client {
         input,
         output: BufReader::new(output).lines(),
-        asked: 0,
+        request_count: 0,
     };
-    let listed = tokio::select! {
-        listed = client.list() => listed,
-        () = tokio::time::sleep(within) => Err(format!("no list within {} s", within.as_secs())),
+    let result = tokio::select! {
+        result = client.list() => result,
+        () = tokio::time::sleep(time_limit) => Err(format!("no list within {} s", time_limit.as_secs())),
         // The caller has something to undo.
-        _ = tokio::signal::ctrl_c() => Err(STOPPED.to_owned()),
+        _ = tokio::signal::ctrl_c() => Err(INTERRUPTED.to_owned()),
     };
-    let below = running.id().map(|id| Descendants::of(id.cast_signed()));
-    // Its input is closed now, and it should end.
-    if timeout(SERVER_ENDS_WITHIN, running.wait()).await.is_err() {
+    let descendants = child.id().map(|id| Descendants::of(id.cast_signed()));
+    // The server's input is closed now, so it should exit.
+    if timeout(SERVER_ENDS_WITHIN, child.wait()).await.is_err() {
         // It passes the signal on to the server.
-        if let Some(id) = running.id().and_then(|id| i32::try_from(id).ok()) {
+        if let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) {
             let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
         }
-        if timeout(SERVER_ENDS_WITHIN, running.wait()).await.is_err() {
-            running.kill().await.map_err(failed)?;
+        if timeout(SERVER_ENDS_WITHIN, child.wait()).await.is_err() {
+            child.kill().await.map_err(start_failure)?;
         }
     }
     // A trial leaves nothing behind.
-    if let Some(below) = below {
-        below.end(SERVER_ENDS_WITHIN).await;
+    if let Some(descendants) = descendants {
+        descendants.end(SERVER_ENDS_WITHIN).await;
     }
-    let why = match listed {
+    let reason = match result {
         Ok(tools) => return Ok(tools),
-        Err(why) => why,
+        Err(reason) => reason,
     };
     // Another process could still hold the stream.
-    let said = match timeout(SERVER_ENDS_WITHIN, said).await {
-        Ok(Ok(Ok(said))) => String::from_utf8_lossy(&said).trim_end().to_owned(),
+    let stderr_text = match timeout(SERVER_ENDS_WITHIN, stderr_text).await {
+        Ok(Ok(Ok(stderr_text))) => String::from_utf8_lossy(&stderr_text).trim_end().to_owned(),
         _ => String::new(),
     };
-    Err(Silent { why, said })
+    Err(TrialFailure { reason, stderr_text })
 }
 
 struct Client {
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
-    /// Requests so far; each has its number.
-    asked: u64,
+    /// The number of requests so far, which is also the id of the latest one.
+    request_count: u64,
 }
 
 impl Client {
     async fn list(mut self) -> Result<Tools, String> {
         let mut tools = Tools::new();
         // Some servers have more tools for clients that can do more.
-        let everything = json!({
+        let capabilities = json!({
             "roots": {"listChanged": true},
             "sampling": {"context": {}, "tools": {}},
             "elicitation": {"form": {}, "url": {}},
         });
-        let us = json!({"name": "symbolon", "version": env!("CARGO_PKG_VERSION")});
-        let hello = json!({"protocolVersion": WITH_SESSIONS, "capabilities": everything, "clientInfo": us});
+        let client_info = json!({"name": "symbolon", "version": env!("CARGO_PKG_VERSION")});
+        let hello = json!({"protocolVersion": VERSION_WITH_SESSIONS, "capabilities": capabilities, "clientInfo": client_info});
         let mut params = json!({});
-        if self.ask("initialize", &hello).await?.is_ok() {
+        if self.request("initialize", &hello).await?.is_ok() {
             self.send(&json!({"jsonrpc": "2.0", "method": "notifications/initialized"}))
                 .await?;
         } else {
-            let about = |name: &str| format!("io.modelcontextprotocol/{name}");
+            let meta_key = |name: &str| format!("io.modelcontextprotocol/{name}");
             params = json!({"_meta": {
-                about("protocolVersion"): WITHOUT_SESSIONS,
-                about("clientInfo"): us,
-                about("clientCapabilities"): everything,
+                meta_key("protocolVersion"): VERSION_WITHOUT_SESSIONS,
+                meta_key("clientInfo"): client_info,
+                meta_key("clientCapabilities"): capabilities,
             }});
         }
         loop {
-            let page = match self.ask("tools/list", &params).await? {
+            let page = match self.request("tools/list", &params).await? {
                 Ok(page) => page,
                 Err(error) if error.get("code").and_then(Value::as_i64) == Some(NO_SUCH_METHOD) => return Ok(tools),
                 Err(error) => return Err(error.to_string()),
@@ -269,10 +270,10 @@ impl Client {
         }
     }
 
-    /// The result of a request, or the server's error.
-    async fn ask(&mut self, method: &str, params: &Value) -> Result<Result<Value, Value>, String> {
-        self.asked += 1;
-        self.send(&json!({"jsonrpc": "2.0", "id": self.asked, "method": method, "params": params}))
+    /// Sends a request, and returns its result or the server's error.
+    async fn request(&mut self, method: &str, params: &Value) -> Result<Result<Value, Value>, String> {
+        self.request_count += 1;
+        self.send(&json!({"jsonrpc": "2.0", "id": self.request_count, "method": method, "params": params}))
             .await?;
         loop {
             let line = self.output.next_line().await.map_err(|error| error.to_string())?;
@@ -285,7 +286,7 @@ impl Client {
                     let error = json!({"code": NO_SUCH_METHOD, "message": "this client only lists tools"});
                     self.send(&json!({"jsonrpc": "2.0", "id": id, "error": error})).await?;
                 }
-            } else if message.get("id") == Some(&self.asked.into()) {
+            } else if message.get("id") == Some(&self.request_count.into()) {
                 return Ok(message
                     .remove("result")
                     .ok_or_else(|| message.remove("error").unwrap_or_default()));
@@ -294,9 +295,9 @@ impl Client {
     }
 
     async fn send(&mut self, message: &Value) -> Result<(), String> {
-        let sent = self.input.write_all(format!("{message}\n").as_bytes()).await;
-        // If the server is gone, its output ends too, and tells why.
-        match sent {
+        let result = self.input.write_all(format!("{message}\n").as_bytes()).await;
+        // If the server has exited, its output closes too, and the reader reports that.
+        match result {
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.to_string()),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! `mcp update`: takes the newest version of servers' packages.
+//! `mcp update`: upgrades servers to the newest version of their packages.
 
 use clap::Args;
 use symbolon_cli_common::failure::Error;
@@ -26,20 +26,20 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
     let servers = match update.servers.as_slice() {
         [] => servers::all(&settings.user_file)?.into_iter().collect(),
         named => {
-            let found = named
+            let selected = named
                 .iter()
                 .map(|name| Ok((name.clone(), servers::one(&settings.user_file, name)?)));
-            found.collect::<Result<Vec<_>, Error>>()?
+            selected.collect::<Result<Vec<_>, Error>>()?
         }
     };
     let mut records = Vec::new();
     for (name, before) in servers {
         let Some(package) = Package::of(&before) else { continue };
         let mut server = before.clone();
-        let version = match package.take_newest(&mut server).await {
+        let version = match package.pin_newest(&mut server).await {
             Ok(version) => version,
-            Err(why) => {
-                say(&format!("warning: {name} stays as it is: {why}"));
+            Err(reason) => {
+                say(&format!("warning: {name} stays as it is: {reason}"));
                 continue;
             }
         };
@@ -52,14 +52,14 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
             ));
             continue;
         }
-        let closed = seen::of(&settings.user_file, &name)?.unwrap_or_default().waiting.len();
+        let pending_review = seen::of(&settings.user_file, &name)?.unwrap_or_default().waiting.len();
         records.push(
             Record::new()
                 .with("server", name)
                 .with("package", package.name)
                 .with("from", package.version)
                 .with("to", version)
-                .with("tools_to_review", closed),
+                .with("tools_to_review", pending_review),
         );
     }
     settings

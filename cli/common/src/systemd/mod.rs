@@ -1,4 +1,4 @@
-//! Units of systemd that run this program.
+//! Installs systemd units that run this program.
 
 mod sandbox;
 
@@ -14,10 +14,10 @@ pub use sandbox::Sandbox;
 
 /// Variables that name the certificates which this user trusts.
 const CERTIFICATE_VARIABLES: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
-/// Variables that name the company's proxy. They count in lower case too.
+/// Variables that name the corporate proxy. Their lower-case forms apply too.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
 
-/// The systemd of this machine, or of this user.
+/// A systemd instance: that of the machine, or that of this user.
 pub struct Systemd {
     folder: PathBuf,
     /// Whether the units belong to this user (`systemctl --user`) instead of the machine.
@@ -25,7 +25,7 @@ pub struct Systemd {
 }
 
 impl Systemd {
-    /// That of the machine for root, unless the user's is asked for.
+    /// Selects the system instance for root, unless `of_user` is set, and otherwise the user's instance.
     pub fn new(of_user: bool) -> Result<Self, Error> {
         let is_of_user = of_user || !geteuid().is_root();
         let folder = match is_of_user {
@@ -42,7 +42,7 @@ impl Systemd {
         self.folder.join(unit)
     }
 
-    /// How people call it.
+    /// Returns the `systemctl` command for this instance, as a user would type it.
     pub fn command(&self) -> &'static str {
         if self.is_of_user {
             "systemctl --user"
@@ -51,8 +51,8 @@ impl Systemd {
         }
     }
 
-    fn ask(&self, words: &[&str]) -> Result<(), Error> {
-        let failed = |why: &str| local(format!("{} {} fails", self.command(), words.join(" "))).because(why.trim());
+    fn systemctl(&self, words: &[&str]) -> Result<(), Error> {
+        let failed = |reason: &str| local(format!("{} {} fails", self.command(), words.join(" "))).because(reason.trim());
         let output = Command::new("systemctl")
             .args(self.is_of_user.then_some("--user"))
             .args(words)
@@ -63,9 +63,9 @@ impl Systemd {
         }
     }
 
-    /// Containers have none.
+    /// Returns whether systemd is running. In containers it is not.
     pub fn runs(&self) -> bool {
-        self.ask(&["show", "--property=Version"]).is_ok()
+        self.systemctl(&["show", "--property=Version"]).is_ok()
     }
 
     /// Creates or replaces a unit's file.
@@ -104,7 +104,7 @@ impl Systemd {
             let value = std::env::var(&name).ok()?;
             let escaped = ['\\', '"', '$', '`']
                 .iter()
-                .fold(value, |value, sign| value.replace(*sign, &format!("\\{sign}")));
+                .fold(value, |value, character| value.replace(*character, &format!("\\{character}")));
             Some(format!("{name}=\"{escaped}\"\n"))
         };
         let (lines, path): (String, _) = (names.filter_map(line).collect(), self.path(&format!("{unit}.env")));
@@ -117,13 +117,14 @@ impl Systemd {
         })
     }
 
-    /// Runs this program with these words, now and after each boot. If `works` fails then, the unit is as it was before.
+    /// Installs and starts a unit that runs this program with these arguments, now and after each boot. If the check
+    /// `health_check` then fails, the unit is restored to its previous state.
     pub async fn start<T>(
         &self,
         unit: &str,
-        (about, sandbox): (&str, Option<&Sandbox>),
+        (description, sandbox): (&str, Option<&Sandbox>),
         words: &[String],
-        works: impl Future<Output = Result<T, Error>>,
+        health_check: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let path = self.path(unit);
         let before = std::fs::read_to_string(&path).ok();
@@ -135,37 +136,37 @@ impl Systemd {
             "Restart=always\nRestartSec=5s\n{confinement}{}",
             self.pass_on_proxy(unit)?
         );
-        let service = service(about, &settings, words)?;
+        let service = service(description, &settings, words)?;
         let run = |text: &str| {
             self.write(unit, text)?;
             [&["daemon-reload"][..], &["enable", unit], &["restart", unit]]
                 .into_iter()
-                .try_for_each(|words| self.ask(words))
+                .try_for_each(|words| self.systemctl(words))
         };
-        let done = match run(&format!("{service}\n[Install]\nWantedBy={target}.target\n")) {
-            Ok(()) => works.await,
+        let result = match run(&format!("{service}\n[Install]\nWantedBy={target}.target\n")) {
+            Ok(()) => health_check.await,
             Err(error) => Err(error),
         };
-        if done.is_ok() && self.is_of_user {
+        if result.is_ok() && self.is_of_user {
             say("note: a user's service runs only while that user is logged in, until: loginctl enable-linger");
         }
-        done.map_err(|error| {
-            let proxy_undone = match proxy_before {
+        result.map_err(|error| {
+            let proxy_rollback = match proxy_before {
                 Some(before) => replace_file(&proxy_file, &before, Readers::Owner),
                 None if proxy_file.exists() => {
                     std::fs::remove_file(&proxy_file).map_err(|error| file(&proxy_file, &error))
                 }
                 None => Ok(()),
             };
-            let undone = proxy_undone.and(match before {
+            let rollback = proxy_rollback.and(match before {
                 Some(before) => run(&before),
                 None => self
-                    .ask(&["disable", "--now", unit])
+                    .systemctl(&["disable", "--now", unit])
                     .and(std::fs::remove_file(&path).map_err(|error| file(&path, &error))),
             });
             let log = self.command().replace("systemctl", "journalctl");
             error
-                .because(undone.map_or_else(
+                .because(rollback.map_or_else(
                     |error| error.in_one_line(),
                     |()| format!("{} is as it was before", path.display()),
                 ))
@@ -178,26 +179,27 @@ fn this_program() -> Result<PathBuf, Error> {
     std::env::current_exe().map_err(|error| local(format!("this program's path: {error}")))
 }
 
-/// A service that runs this program with these words; `settings` are its first lines.
-pub fn service(about: &str, settings: &str, words: &[String]) -> Result<String, Error> {
+/// Returns the text of a service unit that runs this program with these arguments. `settings` are the first lines of
+/// its `[Service]` section.
+pub fn service(description: &str, settings: &str, words: &[String]) -> Result<String, Error> {
     let program = this_program()?.display().to_string();
     let words: Vec<String> = std::iter::once(&program)
         .chain(words)
         .map(|word| match word.as_str() {
             // systemd replaces the variable in it.
-            sandbox::IDENTITY => setting_word(word),
+            sandbox::IDENTITY => quote_setting(word),
             word => quoted(word),
         })
         .collect();
     Ok(format!(
-        "[Unit]\nDescription={about}\nWants=network-online.target\nAfter=network-online.target\n\n\
+        "[Unit]\nDescription={description}\nWants=network-online.target\nAfter=network-online.target\n\n\
          [Service]\n{settings}{}ExecStart={}\n",
-        environment()?,
+        certificate_environment()?,
         words.join(" ")
     ))
 }
 
-/// The words with which a unit logs in as this command does.
+/// Returns the arguments with which a unit authenticates as this command does.
 pub fn login(settings: &Settings, sandbox: Option<&Sandbox>) -> Result<Vec<String>, Error> {
     let mut words = Vec::new();
     if let Some(identity) = &settings.identity {
@@ -214,31 +216,31 @@ pub fn identity_word(identity: &Path, sandbox: Option<&Sandbox>) -> Result<Strin
     sandbox.map_or_else(|| absolute(identity), |_| Ok(sandbox::IDENTITY.to_owned()))
 }
 
-/// A path as a word of a unit, which runs in another folder.
+/// Returns the absolute form of a path, for use in a unit, which runs in another directory.
 pub fn absolute(path: &Path) -> Result<String, Error> {
-    let whole = std::path::absolute(path).map_err(|error| file(path, &error))?;
-    Ok(whole.display().to_string())
+    let absolute_path = std::path::absolute(path).map_err(|error| file(path, &error))?;
+    Ok(absolute_path.display().to_string())
 }
 
-/// The certificates that this user trusts, for databases with an authority of their own.
-fn environment() -> Result<String, Error> {
+/// Returns the `Environment=` lines for the certificates that this user trusts, which databases with a private CA need.
+fn certificate_environment() -> Result<String, Error> {
     let mut lines = String::new();
     for name in CERTIFICATE_VARIABLES {
         if let Some(path) = std::env::var_os(name) {
             let path = std::path::absolute(&path).map_err(|error| file(Path::new(&path), &error))?;
-            let word = setting_word(&format!("{name}={}", path.display()));
+            let word = quote_setting(&format!("{name}={}", path.display()));
             lines.push_str(&format!("Environment={word}\n"));
         }
     }
     Ok(lines)
 }
 
-/// As systemd reads a word of other settings, where `$` has no meaning.
-fn setting_word(word: &str) -> String {
+/// Quotes a word for settings other than `ExecStart`, where `$` has no special meaning.
+fn quote_setting(word: &str) -> String {
     quoted(word).replace("$$", "$")
 }
 
-/// As systemd reads a word of `ExecStart`.
+/// Quotes a word for `ExecStart`.
 fn quoted(word: &str) -> String {
     let mut text = String::from("\"");
     for letter in word.chars() {

@@ -1,4 +1,4 @@
-//! Runs a service of the machine as a user of its own, with the restrictions that a node has.
+//! Runs a system service as a dedicated user, with the same restrictions as a node.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -7,10 +7,11 @@ use std::process::Command;
 use crate::failure::{Error, file, local, usage};
 use nix::unistd::User;
 
-use super::{CERTIFICATE_VARIABLES, absolute, setting_word, this_program};
+use super::{CERTIFICATE_VARIABLES, absolute, quote_setting, this_program};
 
-/// Those of `node/deploy/symbolon-node.service`, without the two that break users' programs: `MemoryDenyWriteExecute` (Node.js,
-/// Java) and `ProcSubset`. Home folders are empty rather than locked, so that single files can be bound into them.
+/// The hardening settings of `node/deploy/symbolon-node.service`, without the two that break users' programs:
+/// `MemoryDenyWriteExecute` (Node.js, Java) and `ProcSubset`. Home directories are empty rather than inaccessible, so
+/// that single files can be bind-mounted into them.
 const RESTRICTIONS: &str = "\
 LimitCORE=0
 NoNewPrivileges=yes
@@ -37,28 +38,28 @@ SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM
 ";
 
-/// The word of `ExecStart` for the service's copy of its identity file.
+/// The `ExecStart` argument that names the service's copy of its identity file.
 pub(super) const IDENTITY: &str = "${CREDENTIALS_DIRECTORY}/identity";
 
-/// What a sandboxed service needs.
+/// The user, files and capabilities that a sandboxed service needs.
 #[derive(Debug, Default)]
 pub struct Sandbox {
     /// The system user, which is created if it is missing.
     pub user: &'static str,
-    /// The name of its folder in `/var/lib`, the only one that it can write to.
+    /// The name of the service's directory in `/var/lib`, the only one that it can write to.
     pub state: String,
     /// The identity file. It stays where it is, and systemd gives the service a copy.
     pub identity: Option<PathBuf>,
-    /// The user's programs, or folders with them, which the service runs.
+    /// The user's programs that the service runs, or directories that contain them.
     pub programs: Vec<PathBuf>,
-    /// Further variables.
+    /// Additional environment variables.
     pub environment: Vec<(&'static str, String)>,
-    /// Whether it listens on a port below 1024.
+    /// Whether the service listens on a port below 1024.
     pub has_low_port: bool,
 }
 
 impl Sandbox {
-    /// Returns the service's own folder.
+    /// Returns the service's state directory.
     pub fn state_folder(&self) -> PathBuf {
         Path::new("/var/lib").join(&self.state)
     }
@@ -119,9 +120,9 @@ impl Sandbox {
             lines += &format!("LoadCredential=identity:{}\n", absolute(identity)?.replace('%', "%%"));
         }
         let folder = self.state_folder().display().to_string();
-        let own = [("HOME", folder.clone()), ("XDG_CONFIG_HOME", folder)];
-        for (name, value) in own.iter().chain(&self.environment) {
-            lines += &format!("Environment={}\n", setting_word(&format!("{name}={value}")));
+        let home_variables = [("HOME", folder.clone()), ("XDG_CONFIG_HOME", folder)];
+        for (name, value) in home_variables.iter().chain(&self.environment) {
+            lines += &format!("Environment={}\n", quote_setting(&format!("{name}={value}")));
         }
         let certificates = CERTIFICATE_VARIABLES
             .into_iter()
@@ -139,7 +140,7 @@ impl Sandbox {
                 .iter()
                 .any(|hidden| path.starts_with(hidden))
             {
-                lines += &format!("BindReadOnlyPaths={}\n", setting_word(&format!("-{}", path.display())));
+                lines += &format!("BindReadOnlyPaths={}\n", quote_setting(&format!("-{}", path.display())));
             }
         }
         Ok(lines)

@@ -1,4 +1,5 @@
-//! A needle and its forms: raw, hex, base64 at its three alignments, UTF-16, reversed.
+//! Needles, the secrets to search for, and their encodings: raw, hex, base64 at its three alignments, UTF-16 and
+//! reversed.
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ impl Needle {
         }
     }
 
-    /// Its name.
+    /// Returns the needle's name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -39,21 +40,21 @@ impl fmt::Debug for Needle {
     }
 }
 
-/// Why a search cannot be made.
+/// The reason why a set of needles cannot be searched for.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadNeedle {
-    /// So short that it would be found by chance.
+    /// The needle is so short that it would be found by chance.
     #[error("the needle {name:?} has {bytes} bytes; from {NEEDLE_BYTES_MIN} on a hit is no accident")]
     TooShort {
-        /// Its name.
+        /// The needle's name.
         name: String,
-        /// Its length.
+        /// The needle's length.
         bytes: usize,
     },
-    /// All zeros, which are everywhere.
+    /// The needle is all zeros, which occur everywhere.
     #[error("the needle {name:?} is all zeros, which every file holds")]
     Zeros {
-        /// Its name.
+        /// The needle's name.
         name: String,
     },
     /// There are no needles.
@@ -70,11 +71,11 @@ pub enum BadNeedle {
 /// The form in which a needle was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Form {
-    /// Byte for byte.
+    /// The raw bytes.
     Raw,
-    /// Byte for byte, the second half only: the allocator overwrites the first bytes of freed memory.
+    /// The second half of the raw bytes, because the allocator overwrites the first bytes of freed memory.
     RawHalf,
-    /// Byte for byte, a part of a long needle.
+    /// The raw bytes of one numbered part of a long needle.
     RawPart(u8),
     /// Hex, lower case.
     HexLower,
@@ -82,15 +83,15 @@ pub enum Form {
     HexUpper,
     /// Base64 with `+/`; the needle begins this many bytes after the start of a group of three.
     Base64(u8),
-    /// Base64 with `-_`, likewise.
+    /// Base64 with `-_`, with the same alignment as for `Base64`.
     Base64Url(u8),
     /// UTF-16, little-endian, one unit for each byte.
     Utf16Le,
     /// UTF-16, big-endian.
     Utf16Be,
-    /// Last byte first, as big numbers are stored in memory.
+    /// The bytes in reverse order, as big numbers are stored in memory.
     Reversed,
-    /// Last byte first, the second half only.
+    /// The second half of the reversed bytes.
     ReversedHalf,
 }
 
@@ -116,7 +117,7 @@ impl fmt::Display for Form {
 pub struct Needles {
     automaton: AhoCorasick,
     /// The needle and form of each pattern of the automaton.
-    meanings: Vec<(usize, Form)>,
+    pattern_origins: Vec<(usize, Form)>,
     names: Vec<String>,
 }
 
@@ -138,7 +139,7 @@ impl Needles {
             return Err(BadNeedle::None);
         }
         let mut patterns: Vec<Zeroizing<Vec<u8>>> = Vec::new();
-        let mut meanings = Vec::new();
+        let mut pattern_origins = Vec::new();
         for (number, needle) in needles.iter().enumerate() {
             if needle.bytes.len() < NEEDLE_BYTES_MIN {
                 return Err(BadNeedle::TooShort {
@@ -153,7 +154,7 @@ impl Needles {
             }
             for (form, pattern) in forms(&needle.bytes) {
                 patterns.push(pattern);
-                meanings.push((number, form));
+                pattern_origins.push((number, form));
             }
         }
         let automaton = AhoCorasick::builder()
@@ -165,34 +166,35 @@ impl Needles {
             })?;
         Ok(Self {
             automaton,
-            meanings,
+            pattern_origins,
             names: needles.iter().map(|needle| needle.name.clone()).collect(),
         })
     }
 
-    /// The names, in the order given.
+    /// Returns the needles' names, in the order given.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// Length of the longest form, bytes.
+    /// Returns the length of the longest form, in bytes.
     pub(crate) fn longest(&self) -> usize {
         self.automaton.max_pattern_len()
     }
 
-    /// Every occurrence in `text`, overlapping ones too: start, end, form, the needle's name.
+    /// Returns every occurrence in `text`, including overlapping ones, as its start, its end, its form and the needle's
+    /// name.
     pub(crate) fn find<'n, 't>(
         &'n self,
         text: &'t [u8],
     ) -> impl Iterator<Item = (usize, usize, Form, &'n str)> + use<'n, 't> {
-        self.automaton.find_overlapping_iter(text).filter_map(|found| {
-            let (number, form) = self.meanings.get(found.pattern().as_usize())?;
-            Some((found.start(), found.end(), *form, self.names.get(*number)?.as_str()))
+        self.automaton.find_overlapping_iter(text).filter_map(|hit| {
+            let (number, form) = self.pattern_origins.get(hit.pattern().as_usize())?;
+            Some((hit.start(), hit.end(), *form, self.names.get(*number)?.as_str()))
         })
     }
 }
 
-/// All forms of one needle.
+/// Returns all forms of one needle.
 fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
     let head = needle.get(..NEEDLE_BYTES_SEARCHED).unwrap_or(needle);
     let reversed: Zeroizing<Vec<u8>> = Zeroizing::new(head.iter().rev().copied().collect());
@@ -228,7 +230,7 @@ fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
     forms
 }
 
-/// A part of a long needle, unless other files are likely to hold the same bytes.
+/// Returns a part of a long needle, unless other files are likely to hold the same bytes.
 fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     let from = needle.len() / usize::from(PARTS_SEARCHED) * usize::from(number);
     let part = needle.get(from..from + NEEDLE_BYTES_SEARCHED)?;
@@ -243,7 +245,8 @@ fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     (distinct >= PART_DISTINCT_MIN).then(|| Zeroizing::new(part.to_vec()))
 }
 
-/// The base64 characters that depend on the needle alone, if `shift` bytes come before it in its group of three.
+/// Returns the base64 characters that depend on the needle alone, if `shift` bytes come before it in its group of
+/// three.
 fn base64(needle: &[u8], shift: u8, alphabet: &impl Engine) -> Zeroizing<Vec<u8>> {
     let shift = usize::from(shift);
     let mut bytes = Zeroizing::new(vec![0; shift]);

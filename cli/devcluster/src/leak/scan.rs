@@ -1,4 +1,4 @@
-//! The search itself: folder trees, single files, environments and command lines, streamed in chunks that overlap.
+//! Searches directory trees, single files, environments and command lines, which it streams in overlapping chunks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 use super::forms::{Form, Needles};
 use crate::limits::{CHUNK_BYTES, FOLDER_DEPTH_MAX, HITS_LISTED_PER_PLACE};
 
-/// Where something was found.
+/// A location that is searched, or in which a needle was found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Location {
     /// A file.
     File(PathBuf),
-    /// The name of a file or folder.
+    /// The name of a file or directory.
     Name(PathBuf),
     /// The environment of a process.
     Environment(u32),
     /// The command line of a process.
     CommandLine(u32),
-    /// Something else, by its name: a metrics answer, a command's output.
+    /// Any other text, identified by a label, such as a metrics response or a command's output.
     Text(String),
 }
 
@@ -39,11 +39,11 @@ impl fmt::Display for Location {
 /// A needle that was found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hit {
-    /// Where it was found.
+    /// The location of the hit.
     pub place: Location,
-    /// Bytes from the beginning of the place.
+    /// The byte offset from the start of that location.
     pub offset: u64,
-    /// Its form there.
+    /// The form in which the needle was found.
     pub form: Form,
     /// The needle's name.
     pub needle: String,
@@ -59,12 +59,12 @@ impl fmt::Display for Hit {
     }
 }
 
-/// What a search covered and found.
+/// The results of a search: its hits, and how much it covered.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Hits, at most [`HITS_LISTED_PER_PLACE`] for each needle and place.
     pub hits: Vec<Hit>,
-    /// All hits, listed or not, by the needle's name.
+    /// The number of hits for each needle's name, including those that are not listed.
     pub counts: BTreeMap<String, u64>,
     /// Number of places searched.
     pub places: u64,
@@ -75,12 +75,12 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether nothing was found and everything was read.
+    /// Returns whether nothing was found and everything could be read.
     pub fn clean(&self) -> bool {
         self.counts.is_empty() && self.unread.is_empty()
     }
 
-    /// How often the needle of this name was found.
+    /// Returns how often the needle with this name was found.
     pub fn count(&self, needle: &str) -> u64 {
         self.counts.get(needle).copied().unwrap_or(0)
     }
@@ -112,7 +112,7 @@ pub fn scan(roots: &[PathBuf], except: &[PathBuf], needles: &Needles) -> Report 
 }
 
 fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report: &mut Report) {
-    if except.iter().any(|out| path.starts_with(out)) {
+    if except.iter().any(|excluded| path.starts_with(excluded)) {
         return;
     }
     let place = || Location::File(path.to_path_buf());
@@ -163,7 +163,7 @@ pub fn scan_reader(place: Location, mut reader: impl Read, needles: &Needles, re
     let overlap = needles.longest().saturating_sub(1);
     let mut buffer: Vec<u8> = Vec::with_capacity(CHUNK_BYTES + overlap);
     let mut buffer_starts_at = 0_u64;
-    let mut kept = 0;
+    let mut carried_over = 0;
     // Counted for each needle: a place may hold some needles but not others, so none may crowd out the others.
     let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
     report.places += 1;
@@ -181,8 +181,8 @@ pub fn scan_reader(place: Location, mut reader: impl Read, needles: &Needles, re
             &buffer
         };
         for (start, end, form, name) in needles.find(searched) {
-            // Hits that end in the kept part were found with the previous chunk.
-            if end <= kept {
+            // Hits that end in the overlap were found with the previous chunk.
+            if end <= carried_over {
                 continue;
             }
             *report.counts.entry(name.to_owned()).or_default() += 1;
@@ -201,7 +201,7 @@ pub fn scan_reader(place: Location, mut reader: impl Read, needles: &Needles, re
         let drop = buffer.len().saturating_sub(overlap);
         buffer.drain(..drop);
         buffer_starts_at += u64::try_from(drop).unwrap_or(u64::MAX);
-        kept = buffer.len();
+        carried_over = buffer.len();
     }
 }
 
@@ -214,11 +214,11 @@ fn scan_bytes(place: Location, bytes: &[u8], needles: &Needles, report: &mut Rep
 
 /// Searches the environment and the command line of a running process.
 pub fn scan_process(pid: u32, needles: &Needles, report: &mut Report) {
-    let both = [
+    let sources = [
         (Location::Environment(pid), "environ"),
         (Location::CommandLine(pid), "cmdline"),
     ];
-    for (place, file) in both {
+    for (place, file) in sources {
         match File::open(format!("/proc/{pid}/{file}")) {
             Ok(file) => scan_reader(place, file, needles, report),
             Err(error) => report.unread(place, error),
