@@ -14,12 +14,12 @@ use symbolon_wire::v1::Suspension;
 /// The name by which policies refer to the cluster's first tenant.
 pub const FIRST_TENANT_NAME: &str = "default";
 
-/// Request context that only the answering node knows; apply has none.
+/// Request context that only the answering node knows. It is not available while a log entry is applied.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalContext<'a> {
-    /// The node's clock, ms since 1970.
+    /// The node's clock, in ms since 1970.
     pub time_ms: u64,
-    /// Where the request comes from.
+    /// The client's IP address.
     pub source: IpAddr,
     /// Key-exchange group of the connection.
     pub tls_group: &'a str,
@@ -27,33 +27,33 @@ pub struct LocalContext<'a> {
     pub client_key: &'a [u8; 32],
     /// The purpose that the client states.
     pub purpose: &'a str,
-    /// How many different secrets this key has asked for in this hour.
+    /// The number of different secrets that this key has requested in this hour.
     pub secrets: u32,
 }
 
-/// A principal that is registered and live at one index.
+/// A registered, live principal as of one log index: the subject of an access check.
 #[derive(Debug, Clone)]
 pub struct Subject {
-    /// Its id.
+    /// The principal's id.
     pub id: PrincipalId,
-    /// Its tenant.
+    /// The principal's tenant.
     pub tenant: TenantId,
-    /// Its kind.
+    /// The kind of principal.
     pub kind: PrincipalKind,
-    /// Its record. That of a job is made from its token.
+    /// The principal's record. For a job, it is built from the OIDC token.
     pub record: PrincipalRecord,
-    /// The claims of a job's token.
+    /// The claims of a job's OIDC token.
     pub claims: Arc<[(String, String)]>,
-    /// The groups of the job whose token its connection has shown.
+    /// The groups of the job whose OIDC token was presented on this principal's connection.
     pub platform: Vec<String>,
-    /// What approvers have said.
+    /// The approvals and refusals that approvers have given for this principal.
     pub approvals: Vec<ActiveApproval>,
-    /// What operators have taken away; some may have ended.
+    /// The suspensions that operators have imposed. Some may have expired.
     pub suspensions: Vec<Suspension>,
 }
 
 impl Subject {
-    /// From a record that apply wrote.
+    /// Builds a subject from a stored principal record.
     pub(crate) fn from_record(record: PrincipalRecord) -> Result<Self, Fault> {
         use symbolon_wire::ids::PrincipalKind as Wire;
         let broken = Fault::Broken {
@@ -79,12 +79,13 @@ impl Subject {
         })
     }
 
-    /// The suspension that keeps it from a path at this log time. The path is empty for the root and the cluster.
+    /// Returns the suspension that blocks access to `path` at this log time, if any. The path is empty for the tenant's
+    /// root and for the cluster.
     #[must_use]
     pub fn suspension(&self, path: &str, now_ms: u64) -> Option<&Suspension> {
         self.suspensions
             .iter()
-            .find(|one| one.lasts(now_ms) && one.covers(path))
+            .find(|suspension| suspension.lasts(now_ms) && suspension.covers(path))
     }
 
     fn principal(&self) -> Principal<'_> {
@@ -103,7 +104,7 @@ impl Subject {
 /// One access request for the policies to decide.
 #[derive(Debug, Clone, Copy)]
 pub struct Access<'a> {
-    /// The principal that asks.
+    /// The principal that makes the request.
     pub subject: &'a Subject,
     /// The requested action.
     pub action: Action,
@@ -111,10 +112,10 @@ pub struct Access<'a> {
     pub path: Option<&'a str>,
     /// Whether the path is a folder.
     pub folder: bool,
-    /// Log time at the deciding index.
+    /// The log time at the log index at which the request is decided.
     pub log_time_ms: u64,
-    /// For a write: whether its author states the version that it follows. `None` if that is unknown, and below the
-    /// feature level that adds `context.cas`.
+    /// For a write: whether it is a check-and-set, which states the expected previous version. `None` if that is
+    /// unknown, and below the feature level that adds `context.cas`.
     pub cas: Option<bool>,
     /// Context that only the answering node knows.
     pub local: Option<LocalContext<'a>>,
@@ -126,8 +127,8 @@ impl Access<'_> {
         self.decide_if_approved(policies, 0)
     }
 
-    /// The same, as if so many more people had approved.
-    pub fn decide_if_approved(&self, policies: &PolicySet, more: u32) -> Decision {
+    /// Decides like [`Self::decide`], but as if `extra_approvals` more people had approved.
+    pub fn decide_if_approved(&self, policies: &PolicySet, extra_approvals: u32) -> Decision {
         if let Some(suspension) = self.subject.suspension(self.path.unwrap_or_default(), self.log_time_ms) {
             let until = match suspension.until_ms {
                 0 => "until it is resumed".to_owned(),
@@ -139,7 +140,7 @@ impl Access<'_> {
             );
         }
         let rights = Rights {
-            approvals: u32::try_from(self.counted(policies).yes.len()).unwrap_or_default() + more,
+            approvals: u32::try_from(self.counted(policies).yes.len()).unwrap_or_default() + extra_approvals,
             approving: None,
             purpose: self.local.map_or("", |local| local.purpose),
             platform: &self.subject.platform,
@@ -148,7 +149,7 @@ impl Access<'_> {
         self.decide_with(policies, Some(rights))
     }
 
-    /// By the policies alone.
+    /// Evaluates only the policies, without checking for suspensions.
     pub(crate) fn decide_with(&self, policies: &PolicySet, rights: Option<Rights<'_>>) -> Decision {
         policies.decide(&self.request(rights))
     }

@@ -1,6 +1,6 @@
-//! Anchors of the nodes' audit logs (docs/specs/audit.md). Once the state holds (size, root) of a log, anyone who
-//! compares notices if the log's node shows a shorter or a different one. Every node checks every log as a witness
-//! does, from anchor to anchor.
+//! Anchors of the nodes' audit logs (docs/specs/audit.md). Once the state holds the size and root hash of a log, anyone
+//! can detect that its node presents a shorter or different log. Every node acts as a witness for every log, and checks
+//! that each anchor extends the previous one.
 
 use crate::machine::{Effect, Machine};
 use crate::query;
@@ -16,13 +16,13 @@ use symbolon_crypto::witness::{Judged, judge};
 use symbolon_wire::statements::Signer;
 use symbolon_wire::{audit, v1};
 
-/// Longest note in an anchor, bytes: origin, size, root, and one signature.
+/// Maximum size in bytes of a signed note in an anchor: origin, size, root hash and one signature.
 const NOTE_BYTES_MAX: usize = 512;
 
 impl Machine {
-    /// Accepts an anchor that extends the last one of the same log. If it proves that the log's node signed two
-    /// contradictory checkpoints, the one that contradicts the anchor is kept as evidence, and no further anchor of
-    /// that log counts. Anything else is a no-op.
+    /// Accepts an anchor that extends the previous anchor of the same log. If the message proves that the log's node
+    /// signed two contradictory checkpoints, the one that contradicts the anchor is stored as evidence, and all later
+    /// anchors of that log are ignored. Any other message is a no-op.
     pub(crate) fn audit_anchor(
         &mut self,
         records: &mut dyn Records,
@@ -42,7 +42,7 @@ impl Machine {
         else {
             return Ok(Vec::new());
         };
-        let Some(Parts { offered, start, proof }) = self.parts(&signer, &key, message) else {
+        let Some(ParsedAnchor { offered, start, proof }) = self.parse_anchor(&signer, &key, message) else {
             return Ok(Vec::new());
         };
         let mut record = query::audit_anchor(records, signer.node)?.unwrap_or_default();
@@ -52,7 +52,7 @@ impl Machine {
         let broken = Fault::Broken {
             rule: "an anchor is a checkpoint",
         };
-        let known = match record.checkpoint.is_empty() {
+        let anchored_head = match record.checkpoint.is_empty() {
             true => None,
             false => Some(
                 Checkpoint::read_unverified(&record.checkpoint)
@@ -61,7 +61,7 @@ impl Machine {
             ),
         };
         let key = keys::audit_anchor(signer.node);
-        match judge(known, start.as_ref().map(Checkpoint::head), offered.head(), &proof) {
+        match judge(anchored_head, start.as_ref().map(Checkpoint::head), offered.head(), &proof) {
             Judged::Extends => {
                 let record = AnchorRecord {
                     checkpoint: message.checkpoint.clone(),
@@ -75,7 +75,7 @@ impl Machine {
                 }])
             }
             Judged::Forked => {
-                let offered_contradicts = known.is_some_and(|known| known.size == offered.size());
+                let offered_contradicts = anchored_head.is_some_and(|anchored_head| anchored_head.size == offered.size());
                 record.forked = match offered_contradicts {
                     true => message.checkpoint.clone(),
                     false => message.start.clone(),
@@ -87,19 +87,20 @@ impl Machine {
         }
     }
 
-    /// Both notes, if they are for this log and signed by the node's current boot, and the proof.
-    fn parts(&self, signer: &Signer, key: &Ed25519VerifyingKey, message: &v1::AuditAnchor) -> Option<Parts> {
+    /// Parses both checkpoints and the consistency proof. Returns `None` unless the checkpoints belong to this log and
+    /// were signed by the node's current boot.
+    fn parse_anchor(&self, signer: &Signer, key: &Ed25519VerifyingKey, message: &v1::AuditAnchor) -> Option<ParsedAnchor> {
         let origin = audit::origin(signer.cluster, signer.node);
-        let read = |note: &Bytes| {
+        let verify_note = |note: &Bytes| {
             if note.len() > NOTE_BYTES_MAX {
                 return None;
             }
             Checkpoint::verify(note, &origin, key, self.provider.as_ref()).ok()
         };
-        let offered = read(&message.checkpoint)?;
+        let offered = verify_note(&message.checkpoint)?;
         let start = match message.start.is_empty() {
             true => None,
-            false => Some(read(&message.start)?),
+            false => Some(verify_note(&message.start)?),
         };
         if message.consistency.len() > PROOF_HASHES_MAX {
             return None;
@@ -109,11 +110,11 @@ impl Machine {
             .iter()
             .map(|hash| Hash::try_from(hash.as_ref()).ok());
         let proof = hashes.collect::<Option<_>>()?;
-        Some(Parts { offered, start, proof })
+        Some(ParsedAnchor { offered, start, proof })
     }
 }
 
-struct Parts {
+struct ParsedAnchor {
     offered: Checkpoint,
     start: Option<Checkpoint>,
     proof: Vec<Hash>,

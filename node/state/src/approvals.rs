@@ -1,5 +1,5 @@
-//! Approvals: a person says yes or no to what another principal does, for a time. An approval permits nothing by itself; policies
-//! see how many there are (docs/contributing/design/approvals.md).
+//! Approvals: a person approves or refuses another principal's access for a limited time. An approval alone permits
+//! nothing; policies see the number of approvals and decide (docs/contributing/design/approvals.md).
 
 use crate::access::{Access, Subject};
 use crate::clock::Clock;
@@ -15,7 +15,8 @@ use symbolon_wire::path::Path;
 use symbolon_wire::rights::{APPROVALS_BYTES_MAX, APPROVED_MAX, MINUTES_MAX};
 use symbolon_wire::{Code, v1};
 
-/// The actions that can be approved. Listings hide entries without a word, so nobody could ask for those.
+/// The actions that can be approved. Listing is not among them: it omits denied entries silently, so nobody could
+/// request approval for those.
 pub const APPROVABLE: [Action; 6] = [
     Action::Read,
     Action::Write,
@@ -28,11 +29,12 @@ pub const APPROVABLE: [Action; 6] = [
 /// An approval or refusal that has not expired, with its approver.
 #[derive(Debug, Clone)]
 pub struct ActiveApproval {
-    /// As it was signed.
+    /// The approval or refusal as it was signed.
     pub approval: v1::Approval,
-    /// As registered now. The approver of a refusal may be suspended or expired; all others are live.
+    /// The approver's current registration. The author of a refusal may be suspended or expired; all other approvers
+    /// are live.
     pub approver: Subject,
-    /// The current feature level, which selects the rules for counting it.
+    /// The current feature level, which selects the rules for counting approvals.
     level: u32,
 }
 
@@ -41,7 +43,7 @@ impl ActiveApproval {
     /// for this very secret, because an approved folder may contain secrets that they may not approve.
     #[must_use]
     pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, what: &v1::Approved, now_ms: u64) -> bool {
-        let (since_ms, minutes) = term(&self.approval);
+        let (since_ms, minutes) = start_and_minutes(&self.approval);
         let may_approve_at = |time_ms| {
             self.approver
                 .may_approve(policies, &holder.name, what, (time_ms, minutes))
@@ -61,29 +63,29 @@ impl ActiveApproval {
             && (!is_strict || may_approve_at(now_ms))
     }
 
-    /// Returns whether both come from one person, who may have several identities.
+    /// Returns whether both approvals come from the same person, who may have several identities.
     fn is_by_same_person(&self, other: &Self) -> bool {
         let (own, other) = (&self.approver.record, &other.approver.record);
-        person(&own.owner) == person(&other.owner) || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
+        normalize_name(&own.owner) == normalize_name(&other.owner) || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
     }
 }
 
-/// What approvers say about one request.
+/// The approvals and refusals that count for one request.
 #[derive(Debug, Default)]
 pub struct ApprovalTally<'a> {
-    /// One for each person; none if somebody refuses.
+    /// The approvals, at most one per person. Empty if anyone has refused.
     pub yes: Vec<&'a v1::Approval>,
-    /// A refusal.
+    /// A refusal that blocks the request, if there is one.
     pub no: Option<&'a v1::Approval>,
 }
 
-/// The approvals and suspensions in a record.
+/// Decodes the approvals and suspensions that are stored in a principal's record.
 pub fn grants(record: &PrincipalRecord) -> Result<v1::Grants, Fault> {
     v1::Grants::decode(record.grants.clone()).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })
 }
 
 /// Returns the approvals and refusals of a holder that have not expired at this time.
-pub(crate) fn given(
+pub(crate) fn active_approvals(
     view: &(impl View + ?Sized),
     holder: &PrincipalRecord,
     now_ms: u64,
@@ -99,28 +101,29 @@ pub(crate) fn given(
         return Ok(Vec::new());
     }
     let level = query::feature_level(view)?;
-    let mut given = Vec::new();
+    let mut active = Vec::new();
     for approval in approvals {
         let id = PrincipalId::parse(&approval.approver).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })?;
         let approver = if approval.refused && level >= levels::STRICT_APPROVALS {
-            refuser(view, id, &approval)?
+            refusal_author(view, id, &approval)?
         } else if approval.until_ms > now_ms {
-            query::live(view, id, now_ms)?
+            query::live_principal(view, id, now_ms)?
         } else {
             None
         };
-        given.extend(approver.map(|approver| ActiveApproval {
+        active.extend(approver.map(|approver| ActiveApproval {
             approval,
             approver,
             level,
         }));
     }
-    Ok(given)
+    Ok(active)
 }
 
-/// Returns the author of a refusal while it holds. It expires by log time alone, so that a fast clock permits nothing.
-/// Before that, only the removal of its author lifts it, which takes as many signatures as a registration.
-fn refuser(view: &(impl View + ?Sized), id: PrincipalId, refusal: &v1::Approval) -> Result<Option<Subject>, Fault> {
+/// Returns the author of a refusal, or `None` if the refusal no longer applies. A refusal expires by log time only, so
+/// that a fast clock cannot grant access. Before that, only the removal of its author lifts it, which needs as many
+/// signatures as a registration.
+fn refusal_author(view: &(impl View + ?Sized), id: PrincipalId, refusal: &v1::Approval) -> Result<Option<Subject>, Fault> {
     if refusal.until_ms <= Clock::read(view)?.log_time_ms() {
         return Ok(None);
     }
@@ -131,20 +134,20 @@ fn refuser(view: &(impl View + ?Sized), id: PrincipalId, refusal: &v1::Approval)
         .transpose()
 }
 
-fn person(text: &str) -> String {
+fn normalize_name(text: &str) -> String {
     text.trim().to_ascii_lowercase()
 }
 
 /// Returns `ada` for `ada`, `ada@acme.example` and `spiffe://acme/operator/ada`.
 fn short_name(text: &str) -> String {
     let last_segment = text.rsplit('/').next().unwrap_or(text);
-    person(last_segment.split('@').next().unwrap_or(last_segment))
+    normalize_name(last_segment.split('@').next().unwrap_or(last_segment))
 }
 
-/// Returns whether both have a name or an owner in common.
+/// Returns whether the two principals have a name or an owner in common.
 fn share_name_or_owner(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
-    let second_names = [person(&second.name), person(&second.owner)];
-    second_names.contains(&person(&first.name)) || second_names.contains(&person(&first.owner))
+    let second_names = [normalize_name(&second.name), normalize_name(&second.owner)];
+    second_names.contains(&normalize_name(&first.name)) || second_names.contains(&normalize_name(&first.owner))
 }
 
 /// Returns whether both are one person, or one owns the other. An operator's own `owner` is always their SPIFFE ID, but
@@ -161,13 +164,14 @@ fn are_related(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
 }
 
 impl Subject {
-    /// Whether it is a person. Programs approve nothing, whatever the policies say.
+    /// Returns whether this principal is a person. Programs can never approve, regardless of the policies.
     #[must_use]
     pub fn is_approver(&self) -> bool {
         matches!(self.kind, PrincipalKind::Person | PrincipalKind::Operator)
     }
 
-    /// Returns whether both are the same, one owns the other, or they have the same owner, by the rules of this feature level.
+    /// Returns whether the two principals are the same, one owns the other, or they have the same owner, by the rules
+    /// of this feature level.
     #[must_use]
     pub fn is_related_to(&self, other: &PrincipalRecord, level: u32) -> bool {
         #[cfg(feature = "sabotage")]
@@ -180,7 +184,8 @@ impl Subject {
         }
     }
 
-    /// Whether the policies let it approve this for a holder, at this log time and for so many minutes.
+    /// Decides whether the policies let this principal approve `what` for `holder`, at log time `at_ms` and for
+    /// `minutes`.
     pub fn may_approve(
         &self,
         policies: &PolicySet,
@@ -218,8 +223,8 @@ impl<'a> Access<'a> {
     pub fn counted(&self, policies: &PolicySet) -> ApprovalTally<'a> {
         let (action, path) = (self.action.name(), self.path.unwrap_or_default());
         let mut approvers: Vec<&ActiveApproval> = Vec::new();
-        for given in &self.subject.approvals {
-            let approved = &given.approval.what;
+        for active in &self.subject.approvals {
+            let approved = &active.approval.what;
             let covers = approved.iter().any(|item| item.covers(action, path, self.folder));
             #[cfg(feature = "sabotage")]
             let covers = covers || symbolon_sabotage::Bug::ApprovalCoversAll.on();
@@ -231,29 +236,30 @@ impl<'a> Access<'a> {
                 path: path.to_owned(),
                 folder: self.folder,
             };
-            if !given.counts(policies, &self.subject.record, &what, self.log_time_ms) {
+            if !active.counts(policies, &self.subject.record, &what, self.log_time_ms) {
                 continue;
             }
-            if given.approval.refused {
+            if active.approval.refused {
                 return ApprovalTally {
                     yes: Vec::new(),
-                    no: Some(&given.approval),
+                    no: Some(&active.approval),
                 };
             }
-            let is_another = !approvers.iter().any(|earlier| earlier.is_by_same_person(given));
+            let is_new_approver = !approvers.iter().any(|earlier| earlier.is_by_same_person(active));
             #[cfg(feature = "sabotage")]
-            let is_another = is_another || symbolon_sabotage::Bug::ApproverCountsTwice.on();
-            approvers.extend(is_another.then_some(given));
+            let is_new_approver = is_new_approver || symbolon_sabotage::Bug::ApproverCountsTwice.on();
+            approvers.extend(is_new_approver.then_some(active));
         }
         ApprovalTally {
-            yes: approvers.into_iter().map(|given| &given.approval).collect(),
+            yes: approvers.into_iter().map(|active| &active.approval).collect(),
             no: None,
         }
     }
 }
 
-/// When it was given, and the minutes that policies see: a limit on these is no limit on refusals.
-fn term(approval: &v1::Approval) -> (u64, u64) {
+/// Returns when an approval was given, and its duration in minutes as policies see it. A refusal has a duration of 0,
+/// so that a limit on the duration does not restrict refusals.
+fn start_and_minutes(approval: &v1::Approval) -> (u64, u64) {
     (approval.since_ms, if approval.refused { 0 } else { approval.minutes() })
 }
 
@@ -268,10 +274,10 @@ pub(crate) fn apply(
     let Ok(id) = PrincipalId::parse(&command.holder) else {
         return Ok(Err(Refusal::new(Code::Malformed, "a principal id has 16 bytes")));
     };
-    // A suspended holder may be resumed before its approvals end, so these can still be withdrawn.
-    let is_there = command.until_ms == 0 || query::live(records, id, now_ms)?.is_some();
+    // A suspended holder may be resumed before its approvals expire, so they can still be withdrawn.
+    let is_live_or_withdrawal = command.until_ms == 0 || query::live_principal(records, id, now_ms)?.is_some();
     let holder = load::<PrincipalRecord>(records, &keys::principal(id))?;
-    let Some(mut holder) = holder.filter(|holder| is_there && holder.name == command.holder_name) else {
+    let Some(mut holder) = holder.filter(|holder| is_live_or_withdrawal && holder.name == command.holder_name) else {
         return Ok(Err(Refusal::new(
             Code::NotFound,
             "no live principal has this id and name",
@@ -280,23 +286,23 @@ pub(crate) fn apply(
     };
     let level = query::feature_level(records)?;
     let mut grants = grants(&holder)?;
-    grants.approvals.retain(|one| one.until_ms > now_ms);
-    let changed = check_form(command).and_then(|()| match command.until_ms {
+    grants.approvals.retain(|approval| approval.until_ms > now_ms);
+    let result = check_form(command).and_then(|()| match command.until_ms {
         0 => withdraw(&mut grants, author, command),
-        _ => give(&mut grants, policies, (author, &holder), command, now_ms, level),
+        _ => add_approval(&mut grants, policies, (author, &holder), command, now_ms, level),
     });
-    if changed.is_ok() {
+    if result.is_ok() {
         grants.revision += 1;
         holder.grants = grants.encode_to_vec().into();
         store(records, keys::principal(id), &holder);
     }
-    Ok(changed)
+    Ok(result)
 }
 
 fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
     if command.what.len() > APPROVED_MAX || command.what.is_empty() && command.until_ms != 0 {
-        let told = format!("an approval names 1 to {APPROVED_MAX} secrets or folders");
-        return Err(Refusal::new(Code::TooLarge, told).next("name their folder"));
+        let message = format!("an approval names 1 to {APPROVED_MAX} secrets or folders");
+        return Err(Refusal::new(Code::TooLarge, message).next("name their folder"));
     }
     if command.reason.len() > TEXT_BYTES_MAX || command.reason.chars().any(char::is_control) {
         return Err(Refusal::new(
@@ -304,9 +310,9 @@ fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
             format!("a reason has at most {TEXT_BYTES_MAX} bytes, in one line"),
         ));
     }
-    for one in &command.what {
-        Path::parse(&one.path).map_err(|bad| Refusal::new(Code::BadPath, bad.to_string()))?;
-        if APPROVABLE.iter().all(|action| action.name() != one.action) {
+    for item in &command.what {
+        Path::parse(&item.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
+        if APPROVABLE.iter().all(|action| action.name() != item.action) {
             return Err(Refusal::new(
                 Code::Malformed,
                 "only reads and changes of secrets can be approved",
@@ -316,15 +322,17 @@ fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Takes the chosen items out of the approvals.
-fn take_out(grants: &mut v1::Grants, from: impl Fn(&v1::Approval) -> bool, goes: impl Fn(&v1::Approved) -> bool) {
-    for approval in grants.approvals.iter_mut().filter(|one| from(one)) {
-        approval.what.retain(|one| !goes(one));
+/// Removes the items that match `should_remove` from the approvals that match `applies_to`, and drops approvals that
+/// become empty.
+fn remove_approved_items(grants: &mut v1::Grants, applies_to: impl Fn(&v1::Approval) -> bool, should_remove: impl Fn(&v1::Approved) -> bool) {
+    for approval in grants.approvals.iter_mut().filter(|candidate| applies_to(candidate)) {
+        approval.what.retain(|item| !should_remove(item));
     }
-    grants.approvals.retain(|one| !one.what.is_empty());
+    grants.approvals.retain(|approval| !approval.what.is_empty());
 }
 
-/// An approver takes back what they have said. A holder gives up its approvals, but not the refusals.
+/// Withdraws approvals. An approver withdraws their own approvals and refusals. A holder can give up its approvals, but
+/// cannot remove refusals.
 fn withdraw(grants: &mut v1::Grants, author: &Subject, command: &v1::ApproveAccess) -> Result<(), Refusal> {
     let is_holder = author.record.id == command.holder;
     if !is_holder && !author.is_approver() {
@@ -333,21 +341,21 @@ fn withdraw(grants: &mut v1::Grants, author: &Subject, command: &v1::ApproveAcce
             "only its approver or its holder withdraws an approval",
         ));
     }
-    let overlaps = |one: &v1::Approved| {
+    let overlaps = |item: &v1::Approved| {
         command
             .what
             .iter()
-            .any(|named| named.includes(one) || one.includes(named))
+            .any(|requested| requested.includes(item) || item.includes(requested))
     };
-    take_out(
+    remove_approved_items(
         grants,
-        |one| one.approver == author.record.id || is_holder && !one.refused,
-        |one| command.what.is_empty() || overlaps(one),
+        |approval| approval.approver == author.record.id || is_holder && !approval.refused,
+        |item| command.what.is_empty() || overlaps(item),
     );
     Ok(())
 }
 
-fn give(
+fn add_approval(
     grants: &mut v1::Grants,
     policies: &PolicySet,
     (author, holder): (&Subject, &PrincipalRecord),
@@ -357,8 +365,8 @@ fn give(
 ) -> Result<(), Refusal> {
     let name = &author.record.name;
     if !author.is_approver() {
-        let told = format!("{name} is a program, and only people approve");
-        return Err(Refusal::new(Code::Denied, told)
+        let message = format!("{name} is a program, and only people approve");
+        return Err(Refusal::new(Code::Denied, message)
             .next("an operator registers a person: symbolon agent register --kind person"));
     }
     if author.is_related_to(holder, level) {
@@ -385,40 +393,40 @@ fn give(
             Refusal::new(Code::Expired, "an approval ends in the future, and within 24 hours").next("--for 30m"),
         );
     }
-    for one in &command.what {
-        let decision = author.may_approve(policies, &holder.name, one, term(&approval));
-        if !decision.allowed() || author.suspension(&one.path, now_ms).is_some() {
-            let what = v1::Approved::in_words(std::slice::from_ref(one));
-            let why = if decision.allowed() {
+    for item in &command.what {
+        let decision = author.may_approve(policies, &holder.name, item, start_and_minutes(&approval));
+        if !decision.allowed() || author.suspension(&item.path, now_ms).is_some() {
+            let what = v1::Approved::in_words(std::slice::from_ref(item));
+            let reasons = if decision.allowed() {
                 vec!["an operator has suspended this approver".to_owned()]
             } else {
                 decision.explain()
             };
             return Err(Refusal::new(Code::Denied, format!("{name} may not let {} {what}", holder.name))
-                .because(why)
+                .because(reasons)
                 .next("a folder is written with a / at its end; an operator can permit more: symbolon allow --if-approved-by"));
         }
     }
-    // Otherwise a node could hold a yes back, and log it after its withdrawal.
+    // Without this check, a node could delay an approval and log it after its withdrawal.
     let is_late = !command.refused && command.previous != grants.revision;
     #[cfg(feature = "sabotage")]
     let is_late = is_late && !symbolon_sabotage::Bug::LateApprovalCounts.on();
     if is_late {
-        let told = format!("the approvals of {} have changed meanwhile", holder.name);
-        return Err(Refusal::new(Code::Conflict, told).next("run the command again"));
+        let message = format!("the approvals of {} have changed meanwhile", holder.name);
+        return Err(Refusal::new(Code::Conflict, message).next("run the command again"));
     }
-    take_out(
+    remove_approved_items(
         grants,
-        |one| one.approver == author.record.id,
-        |one| command.what.iter().any(|new| new.includes(one)),
+        |existing| existing.approver == author.record.id,
+        |item| command.what.iter().any(|new| new.includes(item)),
     );
     grants.approvals.push(approval);
     if grants.approvals.iter().map(Message::encoded_len).sum::<usize>() > APPROVALS_BYTES_MAX {
-        let told = format!(
+        let message = format!(
             "the approvals of {} would take more than {APPROVALS_BYTES_MAX} bytes",
             holder.name
         );
-        return Err(Refusal::new(Code::TooLarge, told).next("name a folder in place of its secrets, or withdraw some"));
+        return Err(Refusal::new(Code::TooLarge, message).next("name a folder in place of its secrets, or withdraw some"));
     }
     Ok(())
 }

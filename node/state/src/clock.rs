@@ -1,4 +1,5 @@
-//! Log time: agreed from the nodes' signed clock readings (docs/contributing/design/log-time.md). Never goes back.
+//! Log time: the time that the nodes agree on, derived from their signed clock readings
+//! (docs/contributing/design/log-time.md). It never decreases.
 
 use crate::keys;
 use crate::records::{Ahead, Clock as ClockRecord, Reading};
@@ -6,31 +7,32 @@ use crate::view::{Fault, Records, View, load, store};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// Log time follows t clocks at once if they are ahead by at most this, ms.
+/// Log time follows t clocks immediately if they are ahead of it by at most this many ms.
 const STEP_MS_MAX: u64 = 60_000;
-/// If they are further ahead, as after a long outage, clocks must agree within this, ms.
+/// The maximum difference in ms between clocks that agree. It applies if they are more than one step ahead of log time,
+/// as after a long outage.
 const AGREEMENT_MS: u64 = 10_000;
-/// If only some nodes agree, each must have done so for this many readings. Nodes make one a second, by a clock that no
-/// correction moves.
+/// If only some nodes agree, each must have agreed for this many readings before log time leaps. Nodes take one reading
+/// per second, timed by a monotonic clock.
 const AGREED_READINGS: u64 = 60;
 
-/// Whose clocks must agree for log time to leap.
+/// The number of clocks that must agree for log time to leap forward.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockQuorum {
-    /// t.
+    /// The cluster's threshold t.
     pub(crate) threshold: usize,
-    /// All nodes that are not lost; `None` below feature level 7, where t clocks move log time at once.
+    /// The number of nodes that are not lost. `None` below feature level 7, where t clocks move log time immediately.
     pub(crate) all: Option<usize>,
 }
 
-/// Log time, and the last reading of each node that was counted.
+/// Log time, and the last counted clock reading of each node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Clock {
     record: ClockRecord,
 }
 
 impl Clock {
-    /// At genesis: the roster's creation time, before any reading.
+    /// Returns the clock at genesis: log time is the roster's creation time, and there are no readings yet.
     pub(crate) fn genesis(roster: &Roster) -> Self {
         let readings = roster
             .nodes
@@ -50,14 +52,15 @@ impl Clock {
         }
     }
 
-    /// Other nodes are in force: readings of those that left no longer count, and those of new ones do.
-    pub(crate) fn count_nodes_of(&mut self, roster: &Roster) {
-        let fresh = Self::genesis(roster).record.readings.into_iter();
-        let known = |of: &Reading| self.record.readings.iter().find(|one| one.node == of.node).cloned();
-        let readings = fresh.map(|reading| known(&reading).unwrap_or(reading)).collect();
+    /// Switches to the nodes of a new roster: drops the readings of nodes that left, and starts counting those of new
+    /// nodes.
+    pub(crate) fn switch_to_roster(&mut self, roster: &Roster) {
+        let initial = Self::genesis(roster).record.readings.into_iter();
+        let existing = |reading: &Reading| self.record.readings.iter().find(|last| last.node == reading.node).cloned();
+        let readings = initial.map(|reading| existing(&reading).unwrap_or(reading)).collect();
         self.record.readings = readings;
-        let there = |ahead: &Ahead| roster.nodes.iter().any(|node| u32::from(node.index) == ahead.node);
-        self.record.ahead.retain(there);
+        let in_roster = |ahead: &Ahead| roster.nodes.iter().any(|node| u32::from(node.index) == ahead.node);
+        self.record.ahead.retain(in_roster);
     }
 
     /// Loads the clock from the state.
@@ -72,13 +75,13 @@ impl Clock {
         store(records, keys::clock(), &self.record);
     }
 
-    /// Log time, ms since 1970.
+    /// Returns log time, in ms since 1970.
     pub fn log_time_ms(&self) -> u64 {
         self.record.log_time_ms
     }
 
-    /// Whether the node made this reading after its last counted one. The time shown does not matter: a clock that was
-    /// ahead may have been corrected.
+    /// Returns whether the node took this reading after its last counted one. The time in the reading does not matter,
+    /// because a clock that was ahead may have been corrected.
     pub(crate) fn is_newer(&self, tick: &v1::Tick) -> bool {
         let mut readings = self.record.readings.iter();
         readings.any(|last| {
@@ -87,28 +90,30 @@ impl Clock {
     }
 
     /// Marks a node's newest reading as used: each reading counts in one entry only.
-    pub(crate) fn take(&mut self, tick: &v1::Tick) {
+    pub(crate) fn mark_used(&mut self, tick: &v1::Tick) {
         let mut readings = self.record.readings.iter_mut();
         if let Some(reading) = readings.find(|reading| reading.node == tick.node) {
             (reading.boot_counter, reading.sequence) = (tick.boot_counter, tick.sequence);
         }
     }
 
-    /// Whether a reading of `node` counted that is newer than `known`: boot and number.
-    pub(crate) fn has_newer(&self, node: u16, known: (u64, u64)) -> bool {
+    /// Returns whether a reading of `node` was counted that is newer than `known`, a pair of boot counter and sequence
+    /// number.
+    pub(crate) fn has_reading_after(&self, node: u16, known: (u64, u64)) -> bool {
         let mut readings = self.record.readings.iter();
         readings.any(|last| last.node == u32::from(node) && (last.boot_counter, last.sequence) > known)
     }
 
-    /// The last reading of each node that counted.
+    /// Returns the last counted reading of each node.
     pub fn readings(&self) -> &[Reading] {
         &self.record.readings
     }
 
-    /// Moves log time to where t clocks are. `readings` ascend in time, and are those of one entry, one per node: an old
-    /// reading of a node that went down or was cut off must not combine with another clock that is wrong now.
-    pub(crate) fn advance(&mut self, needed: ClockQuorum, readings: &[v1::Tick]) {
-        let threshold = needed.threshold;
+    /// Advances log time to the time that t clocks have reached. `readings` must be sorted by time and come from a
+    /// single entry, one per node: an old reading of a node that went down or was cut off must not combine with another
+    /// clock that is wrong now.
+    pub(crate) fn advance(&mut self, quorum: ClockQuorum, readings: &[v1::Tick]) {
+        let threshold = quorum.threshold;
         #[cfg(feature = "sabotage")]
         let threshold = if symbolon_sabotage::Bug::OneClockIsEnough.on() {
             1
@@ -117,8 +122,8 @@ impl Clock {
         };
         // The t-th highest time: t nodes' clocks have reached it. With readings of all n = 2t - 1 nodes it is the
         // median.
-        let place = readings.len().checked_sub(threshold);
-        let Some(reached) = place.and_then(|place| readings.get(place)) else {
+        let position = readings.len().checked_sub(threshold);
+        let Some(reached) = position.and_then(|position| readings.get(position)) else {
             return;
         };
         let reached = reached.time_ms;
@@ -136,16 +141,16 @@ impl Clock {
             self.record.log_time_ms = now.max(reached);
             self.record.ahead.clear();
         } else {
-            self.leap(needed, readings);
+            self.leap(quorum, readings);
         }
     }
 
     /// Moves log time further than one step, if enough clocks agree.
-    fn leap(&mut self, needed: ClockQuorum, readings: &[v1::Tick]) {
+    fn leap(&mut self, quorum: ClockQuorum, readings: &[v1::Tick]) {
         let now = self.record.log_time_ms;
-        // The lowest group that agrees counts.
+        // Use the earliest group of clocks that agree.
         let mut groups = readings
-            .windows(needed.threshold)
+            .windows(quorum.threshold)
             .filter_map(|group| group.first().zip(group.last()));
         let agreed = groups.find(|(low, high)| low.time_ms > now && high.time_ms - low.time_ms <= AGREEMENT_MS);
         let low_ms = agreed.map(|(low, _)| low.time_ms);
@@ -153,20 +158,20 @@ impl Clock {
             low_ms.is_some_and(|low_ms| (low_ms..=low_ms.saturating_add(AGREEMENT_MS)).contains(&tick.time_ms))
         };
         let agreeing: Vec<&v1::Tick> = readings.iter().filter(agrees).collect();
-        let before = std::mem::take(&mut self.record.ahead);
-        let since = |tick: &v1::Tick| before.iter().find(|since| is_steady(since, tick)).cloned();
-        let lasting = agreeing.iter().filter(|tick| {
+        let previously_ahead = std::mem::take(&mut self.record.ahead);
+        let since = |tick: &v1::Tick| previously_ahead.iter().find(|since| is_steady(since, tick)).cloned();
+        let agreed_long_enough = agreeing.iter().filter(|tick| {
             let since = since(tick);
             since.is_some_and(|since| tick.sequence - since.sequence >= AGREED_READINGS)
         });
-        let enough = needed.all.is_none_or(|all| agreeing.len() >= all) || lasting.count() >= needed.threshold;
+        let enough = quorum.all.is_none_or(|all| agreeing.len() >= all) || agreed_long_enough.count() >= quorum.threshold;
         #[cfg(feature = "sabotage")]
         let enough = enough || symbolon_sabotage::Bug::LeapAtOnce.on();
         if let Some(low_ms) = low_ms.filter(|_| enough) {
             self.record.log_time_ms = low_ms;
             return;
         }
-        let begun = agreeing.iter().map(|tick| {
+        let now_ahead = agreeing.iter().map(|tick| {
             since(tick).unwrap_or(Ahead {
                 node: tick.node,
                 boot_counter: tick.boot_counter,
@@ -174,33 +179,34 @@ impl Clock {
                 time_ms: tick.time_ms,
             })
         });
-        // A reading that came too late for this entry interrupts nothing.
-        let unread = |since: &&Ahead| readings.iter().all(|tick| tick.node != since.node);
-        let mut ahead: Vec<Ahead> = begun.chain(before.iter().filter(unread).cloned()).collect();
+        // A node whose reading came too late for this entry keeps its period of agreement.
+        let has_no_reading = |since: &&Ahead| readings.iter().all(|tick| tick.node != since.node);
+        let mut ahead: Vec<Ahead> = now_ahead.chain(previously_ahead.iter().filter(has_no_reading).cloned()).collect();
         ahead.sort_unstable_by_key(|ahead| ahead.node);
         self.record.ahead = ahead;
     }
 }
 
-/// The latest time that the clocks of t nodes show together, whatever log time is. `readings` are as for [`Clock::advance`].
-pub(crate) fn shown_together(threshold: usize, readings: &[v1::Tick]) -> Option<u64> {
+/// Returns the latest time on which the clocks of t nodes agree, regardless of log time. `readings` are as for
+/// [`Clock::advance`].
+pub(crate) fn agreed_clock_time(threshold: usize, readings: &[v1::Tick]) -> Option<u64> {
     let mut groups = readings.windows(threshold).rev();
-    let together = |group: &&[v1::Tick]| match (group.first(), group.last()) {
+    let agrees = |group: &&[v1::Tick]| match (group.first(), group.last()) {
         (Some(low), Some(high)) => high.time_ms - low.time_ms <= STEP_MS_MAX,
         _ => false,
     };
-    groups.find(together)?.first().map(|low| low.time_ms)
+    groups.find(agrees)?.first().map(|low| low.time_ms)
 }
 
-/// Whether the clock has run on since then, and was not set to yet another time. A busy node leaves readings out, so that
-/// their number lags behind the time that they show.
+/// Returns whether the clock has run steadily since the reading `since`, without being set to another time. A busy node
+/// skips readings, so their number may lag behind the elapsed time.
 fn is_steady(since: &Ahead, tick: &v1::Tick) -> bool {
-    let (readings, shown_ms) = (
+    let (readings, elapsed_ms) = (
         tick.sequence.checked_sub(since.sequence),
         tick.time_ms.checked_sub(since.time_ms),
     );
     (since.node, since.boot_counter) == (tick.node, tick.boot_counter)
         && readings
-            .zip(shown_ms)
-            .is_some_and(|(readings, shown_ms)| readings.saturating_mul(1000).abs_diff(shown_ms) <= STEP_MS_MAX)
+            .zip(elapsed_ms)
+            .is_some_and(|(readings, elapsed_ms)| readings.saturating_mul(1000).abs_diff(elapsed_ms) <= STEP_MS_MAX)
 }

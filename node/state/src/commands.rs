@@ -33,14 +33,14 @@ use symbolon_wire::operators::Operators;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// Longest message of a recorded refusal, bytes.
+/// Maximum size in bytes of the message of a recorded refusal.
 const MESSAGE_BYTES_MAX: usize = 8 * 1024;
-/// All reasons of a recorded refusal together, bytes.
-const BECAUSE_BYTES_MAX: usize = 4 * 1024;
-/// Longest next step of a recorded refusal, bytes.
-const NEXT_BYTES_MAX: usize = 1024;
+/// Maximum total size in bytes of the reasons of a recorded refusal.
+const REASONS_BYTES_MAX: usize = 4 * 1024;
+/// Maximum size in bytes of the suggested next step of a recorded refusal.
+const NEXT_STEP_BYTES_MAX: usize = 1024;
 
-/// Why a command had no effect; becomes its recorded outcome.
+/// The reason why a command was rejected. It becomes the command's recorded outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     code: Code,
@@ -69,32 +69,32 @@ impl Refusal {
         self
     }
 
-    /// Bounds the recorded text: much of it quotes input or other libraries at any length, and no node could write an
-    /// oversized record.
+    /// Converts the refusal into an outcome, and truncates its text: much of it quotes input or other libraries at any
+    /// length, and no node could write an oversized record.
     pub(crate) fn outcome(self) -> v1::Outcome {
         let mut because = self.because;
         let mut bytes = 0;
         let mut fits = |line: &String| {
             bytes += line.len();
-            bytes <= BECAUSE_BYTES_MAX
+            bytes <= REASONS_BYTES_MAX
         };
-        let kept = because.iter().take_while(|line| fits(line)).count();
-        if kept < because.len() {
-            let more = format!("and {} more", because.len() - kept);
-            because.truncate(kept);
+        let fitting_lines = because.iter().take_while(|line| fits(line)).count();
+        if fitting_lines < because.len() {
+            let more = format!("and {} more", because.len() - fitting_lines);
+            because.truncate(fitting_lines);
             because.push(more);
         }
         v1::Outcome {
             code: self.code as u32,
-            message: cut(self.message, MESSAGE_BYTES_MAX),
+            message: truncate_text(self.message, MESSAGE_BYTES_MAX),
             because,
-            next: cut(self.next, NEXT_BYTES_MAX),
+            next: truncate_text(self.next, NEXT_STEP_BYTES_MAX),
             ..v1::Outcome::default()
         }
     }
 }
 
-fn cut(mut text: String, bytes_max: usize) -> String {
+fn truncate_text(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
         text.push_str(" …");
@@ -118,25 +118,26 @@ pub(crate) struct LogPosition<'a> {
     pub(crate) now_ms: u64,
 }
 
-/// What is needed to check a command before any of it is recorded.
+/// The cluster state that is needed to validate a command before anything is recorded.
 #[derive(Clone, Copy)]
 pub struct Rules<'a> {
     /// The roster.
     pub roster: &'a Roster,
-    /// The operators in force.
+    /// The current operators.
     pub operators: &'a Operators,
-    /// Signature checks.
+    /// The crypto provider that verifies signatures.
     pub provider: &'a dyn Provider,
-    /// The feature level in force.
+    /// The current feature level.
     pub level: u32,
-    /// The nodes' keys of their current boots.
+    /// The keys of each node's current boot.
     pub boots: &'a BTreeMap<u16, BootView>,
     /// The nodes that operators declared lost.
     pub lost: &'a BTreeSet<u16>,
 }
 
-/// The outcome of a command that would leave no record if it were applied: it is refused before its nonce counts, or it
-/// was applied before. Such a command need not be logged. `None`: log and apply it.
+/// Returns the outcome of a command that would leave no record if it were applied, because it is rejected before its
+/// nonce is consumed or was already applied. Such a command need not be logged. Returns `None` if the command must be
+/// logged and applied.
 ///
 /// # Errors
 /// [`Fault`].
@@ -146,12 +147,12 @@ pub fn told_without_record(
     now_ms: u64,
     payload: Bytes,
 ) -> Result<Option<v1::Outcome>, Fault> {
-    let judged = rules.judge(view, now_ms, payload)?;
+    let result = rules.authenticate(view, now_ms, payload)?;
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::GarbageLogged.on() {
         return Ok(None);
     }
-    Ok(judged.err())
+    Ok(result.err())
 }
 
 /// A command whose outcome is recorded, whether it succeeds or fails.
@@ -163,7 +164,7 @@ struct AuthenticatedCommand {
 }
 
 impl Rules<'_> {
-    fn judge(
+    fn authenticate(
         self,
         view: &(impl View + ?Sized),
         now_ms: u64,
@@ -178,36 +179,36 @@ impl Rules<'_> {
         if let Payload::LoseNode(lose) = &command.payload
             && level <= levels::LOST_NODES
         {
-            if let Err(refusal) = lost::known_to_others(lose, self.roster, self.lost, self.boots) {
+            if let Err(refusal) = lost::check_other_nodes_support(lose, self.roster, self.lost, self.boots) {
                 return Ok(Err(refusal.outcome()));
             }
         } else if level > self.level {
             // Like a build that does not know such commands, record nothing.
-            let what = format!(
+            let message = format!(
                 "this command needs feature level {level}; level {} is in force",
                 self.level
             );
-            return Ok(Err(Refusal::new(Code::UnknownVersion, what).outcome()));
+            return Ok(Err(Refusal::new(Code::UnknownVersion, message).outcome()));
         }
         let body_hash = command.body_hash();
         let done: Option<Done> = load(view, &keys::done(command.principal, &command.nonce))?;
-        // Look for a repetition before looking up the author, who may have been removed meanwhile: a refusal would say
-        // that the command never counted.
+        // Check for a retry before looking up the author, who may have been removed in the meantime: a refusal would
+        // wrongly suggest that the command was never applied.
         if let Some(done) = done.as_ref().filter(|done| done.body_hash == body_hash.as_slice()) {
-            return repeated(done, &body_hash).map(Err);
+            return repeated_outcome(done, &body_hash).map(Err);
         }
-        let author = match self.signer(view, now_ms, &command)? {
+        let author = match self.verify_signatures(view, now_ms, &command)? {
             Ok(author) => author,
             Err(refusal) => return Ok(Err(refusal.outcome())),
         };
         if let Some(done) = done {
-            return repeated(&done, &body_hash).map(Err);
+            return repeated_outcome(&done, &body_hash).map(Err);
         }
-        let uses: PrincipalUse = load(view, &keys::principal_use(command.principal))?.unwrap_or_default();
-        if uses.live_commands >= IDEMPOTENCY_PER_PRINCIPAL_MAX {
+        let usage: PrincipalUse = load(view, &keys::principal_use(command.principal))?.unwrap_or_default();
+        if usage.live_commands >= IDEMPOTENCY_PER_PRINCIPAL_MAX {
             let refusal = Refusal::new(
                 Code::TooManyCommands,
-                format!("{} commands of this principal are still live", uses.live_commands),
+                format!("{} commands of this principal are still live", usage.live_commands),
             );
             return Ok(Err(refusal
                 .next("wait until they expire, or use shorter expiries")
@@ -217,13 +218,13 @@ impl Rules<'_> {
             command,
             author,
             body_hash,
-            uses,
+            uses: usage,
         }))
     }
 }
 
 impl Machine {
-    /// The rules by which commands are checked.
+    /// Returns the state against which commands are validated.
     pub(crate) fn rules(&self) -> Rules<'_> {
         Rules {
             roster: &self.roster,
@@ -239,33 +240,33 @@ impl Machine {
     pub(crate) fn command(
         &mut self,
         records: &mut dyn Records,
-        place: LogPosition<'_>,
+        position: LogPosition<'_>,
         payload: Bytes,
     ) -> Result<(v1::Outcome, Vec<Effect>), Fault> {
-        let judged = self.rules().judge(records, place.now_ms, payload)?;
+        let authenticated = self.rules().authenticate(records, position.now_ms, payload)?;
         let AuthenticatedCommand {
             command,
             author,
             body_hash,
             mut uses,
-        } = match judged {
-            Ok(judged) => judged,
-            Err(told) => return Ok((told, Vec::new())),
+        } = match authenticated {
+            Ok(authenticated) => authenticated,
+            Err(outcome) => return Ok((outcome, Vec::new())),
         };
-        let (outcome, mut effects) = match self.dispatch(records, place, &command, &author, &body_hash)? {
-            Ok(done) => {
+        let (outcome, mut effects) = match self.dispatch(records, position, &command, &author, &body_hash)? {
+            Ok(success) => {
                 let outcome = v1::Outcome {
-                    version: done.version,
-                    record_hash: done.record_hash,
+                    version: success.version,
+                    record_hash: success.record_hash,
                     ..v1::Outcome::default()
                 };
-                (outcome, done.effects)
+                (outcome, success.effects)
             }
             Err(refusal) => (refusal.outcome(), Vec::new()),
         };
         effects.extend(secrets::audit_entry(
             self,
-            place,
+            position,
             &author,
             &command,
             (outcome.code, &effects),
@@ -273,7 +274,7 @@ impl Machine {
         let done = Done {
             body_hash: Bytes::copy_from_slice(&body_hash),
             outcome: outcome.encode_to_vec().into(),
-            index: place.index,
+            index: position.index,
         };
         let done_key = keys::done(command.principal, &command.nonce);
         store(records, done_key.clone(), &done);
@@ -286,19 +287,19 @@ impl Machine {
     fn dispatch(
         &mut self,
         records: &mut dyn Records,
-        place: LogPosition<'_>,
+        position: LogPosition<'_>,
         command: &ParsedCommand,
         author: &Subject,
         body_hash: &Hash,
     ) -> Result<Result<Success, Refusal>, Fault> {
         Ok(match &command.payload {
-            Payload::Put(put) => secrets::put(self, records, place, command, author, put)?,
-            Payload::Delete(named) => versions::change(self, records, place, author, VersionChange::Delete, named)?,
-            Payload::Undelete(named) => versions::change(self, records, place, author, VersionChange::Undelete, named)?,
-            Payload::Destroy(named) => versions::change(self, records, place, author, VersionChange::Destroy, named)?,
-            Payload::Metadata(change) => metadata::set(self, records, place, author, change)?,
+            Payload::Put(put) => secrets::put(self, records, position, command, author, put)?,
+            Payload::Delete(selection) => versions::change(self, records, position, author, VersionChange::Delete, selection)?,
+            Payload::Undelete(selection) => versions::change(self, records, position, author, VersionChange::Undelete, selection)?,
+            Payload::Destroy(selection) => versions::change(self, records, position, author, VersionChange::Destroy, selection)?,
+            Payload::Metadata(change) => metadata::set(self, records, position, author, change)?,
             Payload::Session(open) => {
-                let opened = crate::sealing_sessions::open_session(&self.roster, records, place, author, open)?;
+                let opened = crate::sealing_sessions::open_session(&self.roster, records, position, author, open)?;
                 opened.map(|_| Success::default())
             }
             Payload::Policies(set) => match policies::set(records, &self.policies, set, body_hash, self.level)? {
@@ -318,7 +319,7 @@ impl Machine {
                 effects: vec![Effect::WentOn],
                 ..Success::default()
             }),
-            Payload::LoseNode(lose) => lost::lose(self, records, place.index, lose)?,
+            Payload::LoseNode(lose) => lost::lose(self, records, position.index, lose)?,
             Payload::SetOperators(set) => match operators::set(records, &self.roster, &self.operators, command, set)? {
                 Ok(next) => {
                     self.operators = Arc::new(next);
@@ -330,19 +331,19 @@ impl Machine {
                 Err(refusal) => Err(refusal),
             },
             Payload::Register(register) => {
-                identity::register(records, self.rules(), register, place.now_ms)?.map(|()| principals_changed())
+                identity::register(records, self.rules(), register, position.now_ms)?.map(|()| principals_changed())
             }
             Payload::Invite(invite) => {
-                identity::invite(records, self.rules(), invite, place.now_ms)?.map(|()| principals_changed())
+                identity::invite(records, self.rules(), invite, position.now_ms)?.map(|()| principals_changed())
             }
             Payload::Join(join) => identity::join(records, author, join)?.map(|()| principals_changed()),
             Payload::Remove(remove) => identity::remove(records, remove)?.map(|()| principals_changed()),
             Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level)?.map(|()| principals_changed()),
             Payload::Suspend(suspend) => identity::suspend(records, suspend)?.map(|()| principals_changed()),
-            Payload::Change(change) => identity::change(records, change, place.now_ms)?.map(|()| principals_changed()),
-            Payload::Limit(limit) => suspensions::add(records, limit, place.now_ms)?.map(|()| principals_changed()),
-            Payload::Approve(said) => {
-                approvals::apply(records, &self.policies, author, said, place.now_ms)?.map(|()| settled(said))
+            Payload::Change(change) => identity::change(records, change, position.now_ms)?.map(|()| principals_changed()),
+            Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms)?.map(|()| principals_changed()),
+            Payload::Approve(approval) => {
+                approvals::apply(records, &self.policies, author, approval, position.now_ms)?.map(|()| approval_settled(approval))
             }
             Payload::SetIssuer(set) => issuers::set(records, set)?.map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove)?.map(issuers_changed),
@@ -357,15 +358,15 @@ fn principals_changed() -> Success {
     }
 }
 
-fn settled(said: &v1::ApproveAccess) -> Success {
-    let settled = Effect::Settled {
-        holder: said.holder.clone(),
-        what: said.what.clone(),
-        refused: said.refused,
+fn approval_settled(approval: &v1::ApproveAccess) -> Success {
+    let effect = Effect::Settled {
+        holder: approval.holder.clone(),
+        what: approval.what.clone(),
+        refused: approval.refused,
     };
-    let settled = (said.until_ms != 0).then_some(settled);
+    let effect = (approval.until_ms != 0).then_some(effect);
     Success {
-        effects: settled.into_iter().chain([Effect::Principals]).collect(),
+        effects: effect.into_iter().chain([Effect::Principals]).collect(),
         ..Success::default()
     }
 }
@@ -378,13 +379,13 @@ fn issuers_changed(revision: u64) -> Success {
     }
 }
 
-/// If the command is the same, its recorded outcome. Another command under the same nonce is refused, and nothing
-/// changes.
-fn repeated(done: &Done, body_hash: &Hash) -> Result<v1::Outcome, Fault> {
-    let other = done.body_hash != body_hash.as_slice();
+/// Returns the recorded outcome if the command is the same as before. A different command with the same nonce is
+/// rejected, and nothing changes.
+fn repeated_outcome(done: &Done, body_hash: &Hash) -> Result<v1::Outcome, Fault> {
+    let body_differs = done.body_hash != body_hash.as_slice();
     #[cfg(feature = "sabotage")]
-    let other = other && !symbolon_sabotage::Bug::RetryWithOtherBytes.on();
-    if other {
+    let body_differs = body_differs && !symbolon_sabotage::Bug::RetryWithOtherBytes.on();
+    if body_differs {
         return Ok(Refusal::new(Code::NonceReused, "this nonce was used for another command").outcome());
     }
     let outcome = v1::Outcome::decode(done.outcome.clone()).map_err(|_| Fault::Corrupt { kind: keys::DONE })?;

@@ -1,4 +1,4 @@
-//! Dealings as they are stored, and the holders' confirmations of their fragments.
+//! Stored dealings, and the confirmations and complaints of the nodes that hold their fragments.
 
 use crate::keys;
 use crate::machine::{Effect, Machine};
@@ -17,7 +17,7 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
 impl Machine {
-    /// A holder confirms fragments that it opened and checked.
+    /// Records that a node has decrypted and verified its fragments of some dealings.
     pub(crate) fn fragment_ok(
         &mut self,
         records: &mut dyn Records,
@@ -28,8 +28,8 @@ impl Machine {
             return Ok(Vec::new());
         };
         let ascending = message.indices.is_sorted_by(|a, b| a < b);
-        let named = message.chains.len() == message.indices.len();
-        if !ascending || !named || message.indices.len() > FRAGMENT_OK_MAX {
+        let has_all_chains = message.chains.len() == message.indices.len();
+        if !ascending || !has_all_chains || message.indices.len() > FRAGMENT_OK_MAX {
             return Ok(Vec::new());
         }
         let chains = message.chains.iter().map(|chain| Hash::try_from(chain.as_ref()));
@@ -40,23 +40,23 @@ impl Machine {
         if !self.signed_by(&signer, &signer.fragment_ok(&dealings), &message.signature) {
             return Ok(Vec::new());
         }
-        let all = (1_u64 << self.roster.nodes.len()) - 1;
+        let all_confirmed = (1_u64 << self.roster.nodes.len()) - 1;
         for (index, chain) in dealings {
             let key = keys::pending(index);
             let Some(mut pending) = load::<PendingDealing>(records, &key)? else {
                 continue;
             };
-            let same = pending.chain == chain.as_slice();
+            let same_chain = pending.chain == chain.as_slice();
             #[cfg(feature = "sabotage")]
-            let same = same || symbolon_sabotage::Bug::ConfirmedElsewhere.on();
-            if !same {
+            let same_chain = same_chain || symbolon_sabotage::Bug::ConfirmedElsewhere.on();
+            if !same_chain {
                 continue;
             }
             let Some(position) = place(&self.epochs, pending.epoch, signer.node) else {
                 continue;
             };
             pending.confirmed |= 1 << position;
-            if pending.confirmed == all {
+            if pending.confirmed == all_confirmed {
                 records.delete(key);
                 settle_session(records, now_ms, &pending.session)?;
             } else {
@@ -66,9 +66,9 @@ impl Machine {
         Ok(vec![Effect::Confirmed])
     }
 
-    /// A holder could not use its sealed fragment and reveals the fragment key, so that every node can open the
-    /// fragment. If the content is bad, the author is at fault. If the tag fails, nobody is blamed. If the content is
-    /// good, the complaint is void.
+    /// Judges the complaint of a node that could not use its sealed fragment. The node reveals the fragment key, so
+    /// that every node can decrypt the fragment. If the content is invalid, the author is at fault. If the
+    /// authentication tag fails, nobody is blamed. If the content is valid, the complaint is unfounded.
     pub(crate) fn complaint(
         &mut self,
         records: &mut dyn Records,
@@ -107,7 +107,7 @@ impl Machine {
             rule: "a stored dealing was checked when it was written",
         };
         let epoch = self.epochs.get(record.epoch).ok_or(broken.clone())?;
-        // What was sealed to a node opens only there, not for the one that took its seat.
+        // A sealed fragment can be opened only by the node it was sealed to, not by the node that took its seat.
         let Some(position) = epoch.roster.position(signer.node) else {
             return Ok(Vec::new());
         };
@@ -149,25 +149,27 @@ impl Machine {
     }
 }
 
-/// The place among the holders of an epoch's dealings where a node counts: its own, or that of the node whose seat it took.
+/// Returns a node's position among the holders of an epoch's dealings: its own position, or that of the node whose seat
+/// it took.
 pub fn place(epochs: &Epochs, epoch: u64, node: u16) -> Option<usize> {
     let epoch = epochs.get(epoch)?;
     epoch.roster.position(epochs.point(epoch, node)?)
 }
 
-/// The chain value at a dealing that not all holders have confirmed.
+/// Returns the log's hash chain value at a dealing that not all holders have confirmed.
 pub(crate) fn pending_chain(view: &(impl View + ?Sized), index: u64) -> Result<Option<Hash>, Fault> {
     let pending = load::<PendingDealing>(view, &keys::pending(index))?;
     Ok(pending.as_ref().and_then(chain_of))
 }
 
-/// `None` for a dealing that an older build wrote: holders can neither confirm it nor complain about it.
+/// Returns the hash chain value of a pending dealing. Returns `None` if an older build wrote the dealing: holders can
+/// then neither confirm it nor complain about it.
 fn chain_of(pending: &PendingDealing) -> Option<Hash> {
     Hash::try_from(pending.chain.as_ref()).ok()
 }
 
 impl Machine {
-    /// The signer of a node's statement, if it is that node's current boot.
+    /// Returns the signer of a node's statement, if `boot_counter` identifies that node's current boot.
     pub(crate) fn node_signer(&self, node: u32, boot_counter: u64) -> Option<Signer> {
         let node = u16::try_from(node).ok()?;
         self.roster.node(node)?;
@@ -180,7 +182,7 @@ impl Machine {
         (boot.counter == boot_counter).then_some(signer)
     }
 
-    /// Whether `signature` is over `message` by the signing key of the node's current boot.
+    /// Returns whether `signature` is a valid signature of `message` by the signing key of the node's current boot.
     pub(crate) fn signed_by(&self, signer: &Signer, message: &[u8], signature: &[u8]) -> bool {
         let boot = self.boots.get(&signer.node);
         let signature = <[u8; 64]>::try_from(signature);
@@ -191,7 +193,8 @@ impl Machine {
     }
 }
 
-/// The public part of a stored dealing, for checking fragments against it. Contexts and digests are recomputed.
+/// Returns the public part of a stored dealing, against which fragments are verified. Contexts and digests are
+/// recomputed.
 pub fn dealing_of<'a>(epoch: &'a Epoch, record: &'a VersionRecord) -> Result<Dealing<'a>, Fault> {
     let broken = Fault::Broken {
         rule: "a stored dealing was checked when it was written",

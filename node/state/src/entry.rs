@@ -1,4 +1,4 @@
-//! Log entries, as apply sees them.
+//! Log entries, as the state machine sees them.
 
 use symbolon_crypto::Hash;
 
@@ -8,34 +8,34 @@ use symbolon_crypto::Hash;
 pub enum Kind {
     /// A signed command ([`symbolon_wire::v1::Command`]).
     Command = 16,
-    /// A node's keys of one boot.
+    /// The keys of one boot of a node.
     BootKeys = 17,
     /// Clock readings.
     Ticks = 18,
-    /// Fragments opened and checked.
+    /// A node's confirmation that it has decrypted and verified fragments.
     FragmentOk = 19,
-    /// A fragment that could not be used.
+    /// A node's complaint about a fragment that it could not use.
     Complaint = 20,
-    /// A higher feature level.
+    /// An increase of the feature level.
     FeatureLevel = 21,
-    /// Where a snapshot is taken.
+    /// A mark at which every node takes a snapshot.
     SnapshotMark = 22,
     /// A checkpoint of a node's audit log.
     AuditAnchor = 40,
-    /// The keys that a platform publishes, as a node sees them.
+    /// The signing keys that an OIDC issuer publishes, as reported by one node.
     IssuerKeys = 41,
     /// The next roster, signed by operators.
     Successor = 42,
-    /// A node's signature of it.
+    /// A node's signature of the next roster.
     SuccessorSigned = 43,
 }
 
 impl Kind {
-    /// Kinds that may use the reserve of a full disk: without clock readings nothing is released or expires, and
-    /// without snapshot marks no log is purged.
+    /// Kinds that may use the reserved space of a full disk: without clock readings nothing is released or expires, and
+    /// without snapshot marks the log is never purged.
     pub const VITAL: [u16; 2] = [Self::Ticks as u16, Self::SnapshotMark as u16];
 
-    /// The kind for its number; unknown ones are no-ops at apply.
+    /// Returns the kind with this number, or `None` if it is unknown. Entries of unknown kinds are applied as no-ops.
     pub fn from_number(number: u16) -> Option<Self> {
         Some(match number {
             16 => Self::Command,
@@ -53,8 +53,8 @@ impl Kind {
         })
     }
 
-    /// Whether a follower may ask the leader to propose such an entry. Only the leader itself proposes clock readings,
-    /// levels and marks: each mark makes every node keep and hash its whole state.
+    /// Returns whether a follower may forward such an entry to the leader. Only the leader itself proposes clock
+    /// readings, feature levels and snapshot marks: each mark makes every node keep and hash its whole state.
     pub fn is_handed_on(self) -> bool {
         match self {
             Self::Command
@@ -69,7 +69,7 @@ impl Kind {
         }
     }
 
-    /// Its number.
+    /// Returns the number that identifies this kind in the log.
     pub fn number(self) -> u16 {
         self as u16
     }
@@ -78,12 +78,12 @@ impl Kind {
 /// One committed entry.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Its index.
+    /// The entry's log index.
     pub index: u64,
-    /// Its kind, as a number, because unknown kinds occur.
+    /// The entry's [`Kind`], as a number because it may be unknown to this build.
     pub kind: u16,
-    /// Its payload.
+    /// The encoded message.
     pub payload: bytes::Bytes,
-    /// The chain value at this index.
+    /// The value of the log's hash chain at this index.
     pub chain: Hash,
 }

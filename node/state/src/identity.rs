@@ -1,4 +1,4 @@
-//! Principals. Operators register them before they can act.
+//! Registration, change and removal of principals. Operators must register a principal before it can act.
 
 use crate::commands::{Refusal, Rules};
 use crate::keys;
@@ -24,7 +24,7 @@ pub(crate) fn genesis(records: &mut (impl Records + ?Sized), roster: &Roster) {
             retired: false,
         };
         store(records, keys::registered_key(&operator.key.fingerprint()), &owner);
-        name(records, roster.first_tenant, &operator.name, operator.id);
+        index_name(records, roster.first_tenant, &operator.name, operator.id);
     }
 }
 
@@ -51,43 +51,43 @@ pub(crate) fn replace_operators(
     after: &[Operator],
 ) -> Result<Result<(), Refusal>, Fault> {
     for operator in after {
-        let stays = before.iter().find(|other| other.id == operator.id);
-        if stays.is_some_and(|other| other.name != operator.name) {
-            let told = format!("{} has another name", operator.name);
+        let counterpart = before.iter().find(|other| other.id == operator.id);
+        if counterpart.is_some_and(|other| other.name != operator.name) {
+            let message = format!("{} has another name", operator.name);
             return Ok(Err(
-                Refusal::new(Code::Conflict, told).next("an operator who stays keeps the name")
+                Refusal::new(Code::Conflict, message).next("an operator who stays keeps the name")
             ));
         }
-        let known = records.get(&keys::principal(operator.id))?.is_some();
+        let id_taken = records.get(&keys::principal(operator.id))?.is_some();
         let tenant = roster.first_tenant;
-        let named = records
+        let name_taken = records
             .name_get(keys::NAME_PRINCIPAL, tenant.bytes(), operator.name.as_bytes())?
             .is_some();
-        if stays.is_none() && (known || named) {
-            let told = format!("{} is, or was, registered", operator.name);
+        if counterpart.is_none() && (id_taken || name_taken) {
+            let message = format!("{} is, or was, registered", operator.name);
             return Ok(Err(
-                Refusal::new(Code::Exists, told).next("choose another name: symbolon operator new")
+                Refusal::new(Code::Exists, message).next("choose another name: symbolon operator new")
             ));
         }
     }
-    // Checked for all before anything is written.
+    // Check all operators before anything is written.
     let key = |operator: &Operator| Bytes::copy_from_slice(operator.key.spki());
     for operator in after {
-        let own: Vec<Bytes> = before.iter().filter(|other| other.id == operator.id).map(key).collect();
-        let taken = records
+        let own_keys: Vec<Bytes> = before.iter().filter(|other| other.id == operator.id).map(key).collect();
+        let key_taken = records
             .get(&keys::registered_key(&operator.key.fingerprint()))?
             .is_some();
-        if taken && !own.contains(&key(operator)) {
-            let told = format!("the key of {} is, or was, registered", operator.name);
+        if key_taken && !own_keys.contains(&key(operator)) {
+            let message = format!("the key of {} is, or was, registered", operator.name);
             return Ok(Err(
-                Refusal::new(Code::Exists, told).next("symbolon operator new makes another")
+                Refusal::new(Code::Exists, message).next("symbolon operator new makes another")
             ));
         }
     }
     for operator in after {
         let record = operator_record(roster, operator);
         store(records, keys::principal(operator.id), &record);
-        name(records, roster.first_tenant, &operator.name, operator.id);
+        index_name(records, roster.first_tenant, &operator.name, operator.id);
         let owner = KeyOwner {
             principal: record.id.clone(),
             retired: false,
@@ -95,22 +95,22 @@ pub(crate) fn replace_operators(
         store(records, keys::registered_key(&operator.key.fingerprint()), &owner);
     }
     for operator in before {
-        let stays = after.iter().find(|other| other.id == operator.id);
-        if stays.is_none() {
+        let counterpart = after.iter().find(|other| other.id == operator.id);
+        if counterpart.is_none() {
             let record = PrincipalRecord {
                 removed: true,
                 ..operator_record(roster, operator)
             };
             store(records, keys::principal(operator.id), &record);
         }
-        if stays.is_none_or(|other| other.key != operator.key) {
+        if counterpart.is_none_or(|other| other.key != operator.key) {
             retire_keys(records, operator.id, &[key(operator)])?;
         }
     }
     Ok(Ok(()))
 }
 
-fn name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &str, id: PrincipalId) {
+fn index_name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &str, id: PrincipalId) {
     records.name_put(
         keys::NAME_PRINCIPAL,
         tenant.bytes(),
@@ -119,7 +119,7 @@ fn name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &str, id:
     );
 }
 
-/// Registers a principal whose key is that of an invitation.
+/// Registers an invited principal. Its only key is the invitation's key, until it joins.
 pub(crate) fn invite(
     records: &mut (impl Records + ?Sized),
     rules: Rules<'_>,
@@ -130,13 +130,13 @@ pub(crate) fn invite(
         return Ok(Err(Refusal::new(Code::Malformed, "an invitation has one key")));
     };
     if command.until_ms <= now_ms || command.until_ms > register.expires_ms {
-        let told = "an invitation ends in the future, and not after the registration";
-        return Ok(Err(Refusal::new(Code::Malformed, told)));
+        let message = "an invitation ends in the future, and not after the registration";
+        return Ok(Err(Refusal::new(Code::Malformed, message)));
     }
-    registered_until(records, rules, register, now_ms, command.until_ms)
+    insert_principal(records, rules, register, now_ms, command.until_ms)
 }
 
-/// Exchanges the key of an invitation for the principal's own.
+/// Replaces the invitation's key with the principal's own key.
 pub(crate) fn join(
     records: &mut (impl Records + ?Sized),
     author: &crate::Subject,
@@ -158,10 +158,10 @@ pub(crate) fn register(
     command: &v1::RegisterPrincipal,
     now_ms: u64,
 ) -> Result<Result<(), Refusal>, Fault> {
-    registered_until(records, rules, command, now_ms, 0)
+    insert_principal(records, rules, command, now_ms, 0)
 }
 
-fn registered_until(
+fn insert_principal(
     records: &mut (impl Records + ?Sized),
     rules: Rules<'_>,
     command: &v1::RegisterPrincipal,
@@ -179,7 +179,7 @@ fn registered_until(
             "this principal id exists or has existed",
         )));
     }
-    if named(records, tenant, &command.name, rules.level)? {
+    if is_name_taken(records, tenant, &command.name, rules.level)? {
         return Ok(Err(Refusal::new(
             Code::Exists,
             format!("{} is registered already", command.name),
@@ -202,12 +202,13 @@ fn registered_until(
         ..PrincipalRecord::default()
     };
     store(records, keys::principal(id), &record);
-    name(records, tenant, &command.name, id);
+    index_name(records, tenant, &command.name, id);
     Ok(Ok(()))
 }
 
-/// Whether a principal has this name. Below level [`levels::PRINCIPALS`], names of removed principals count too.
-fn named(view: &(impl View + ?Sized), tenant: TenantId, name: &str, level: u32) -> Result<bool, Fault> {
+/// Returns whether a principal has this name. Below level [`levels::PRINCIPALS`], names of removed principals count
+/// too.
+fn is_name_taken(view: &(impl View + ?Sized), tenant: TenantId, name: &str, level: u32) -> Result<bool, Fault> {
     let Some(id) = view.name_get(keys::NAME_PRINCIPAL, tenant.bytes(), name.as_bytes())? else {
         return Ok(false);
     };
@@ -223,7 +224,7 @@ fn check_form(
     command: &v1::RegisterPrincipal,
     now_ms: u64,
 ) -> Result<(PrincipalId, TenantId), Refusal> {
-    let malformed = |what: &str| Refusal::new(Code::Malformed, what);
+    let malformed = |message: &str| Refusal::new(Code::Malformed, message);
     let id = PrincipalId::parse(&command.id).map_err(|_| malformed("a principal id has 16 bytes"))?;
     let tenant = TenantId::parse(&command.tenant).map_err(|_| malformed("a tenant id has 16 bytes"))?;
     if tenant != rules.roster.first_tenant {
@@ -289,43 +290,44 @@ fn check_groups(groups: &[String]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Registers keys for a principal. A key belongs to one principal for ever. `own`: keys that this one already has.
+/// Registers keys for a principal. A key belongs to one principal permanently. `own_keys` are the keys that this
+/// principal already has.
 fn add_keys(
     records: &mut (impl Records + ?Sized),
     id: PrincipalId,
-    found: &[Bytes],
-    own: &[Bytes],
+    spkis: &[Bytes],
+    own_keys: &[Bytes],
 ) -> Result<Result<(), Refusal>, Fault> {
-    if found.is_empty() || found.len() > KEYS_PER_PRINCIPAL_MAX {
+    if spkis.is_empty() || spkis.len() > KEYS_PER_PRINCIPAL_MAX {
         return Ok(Err(Refusal::new(
             Code::Malformed,
             format!("a principal has 1 to {KEYS_PER_PRINCIPAL_MAX} keys"),
         )));
     }
-    let mut fresh = Vec::new();
-    for spki in found {
+    let mut new_record_keys = Vec::new();
+    for spki in spkis {
         let Ok(key) = VerifyingKey::parse(spki) else {
             return Ok(Err(Refusal::new(
                 Code::Malformed,
                 "a key is not a P-256 SubjectPublicKeyInfo",
             )));
         };
-        let at = keys::registered_key(&key.fingerprint());
-        if own.contains(spki) {
+        let record_key = keys::registered_key(&key.fingerprint());
+        if own_keys.contains(spki) {
             continue;
         }
-        if fresh.contains(&at) || records.get(&at)?.is_some() {
+        if new_record_keys.contains(&record_key) || records.get(&record_key)?.is_some() {
             return Ok(Err(Refusal::new(
                 Code::Exists,
                 "a key is, or was, registered; each belongs to one principal for ever",
             )));
         }
-        fresh.push(at);
+        new_record_keys.push(record_key);
     }
-    for at in fresh {
+    for record_key in new_record_keys {
         store(
             records,
-            at,
+            record_key,
             &KeyOwner {
                 principal: Bytes::copy_from_slice(id.bytes()),
                 retired: false,
@@ -349,7 +351,7 @@ fn retire_keys(records: &mut (impl Records + ?Sized), id: PrincipalId, spkis: &[
     Ok(())
 }
 
-pub(crate) fn registered(
+pub(crate) fn load_registered(
     view: &(impl View + ?Sized),
     id: &[u8],
 ) -> Result<Result<(PrincipalId, PrincipalRecord), Refusal>, Fault> {
@@ -364,14 +366,14 @@ pub(crate) fn registered(
     }
 }
 
-/// Removes a principal. Its id and its keys can never be registered again; below level [`levels::PRINCIPALS`] neither
+/// Removes a principal. Its id and its keys can never be registered again. Below level [`levels::PRINCIPALS`], neither
 /// can its name.
 pub(crate) fn remove(
     records: &mut (impl Records + ?Sized),
     command: &v1::RemovePrincipal,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match registered(records, &command.id)? {
-        Ok(found) => found,
+    let (id, mut record) = match load_registered(records, &command.id)? {
+        Ok(principal) => principal,
         Err(refusal) => return Ok(Err(refusal)),
     };
     retire_keys(records, id, &record.keys)?;
@@ -380,14 +382,14 @@ pub(crate) fn remove(
     Ok(Ok(()))
 }
 
-/// Replaces a principal's keys, and retires those that it loses.
+/// Replaces a principal's keys, and retires the keys that it no longer has.
 pub(crate) fn rekey(
     records: &mut (impl Records + ?Sized),
     command: &v1::RekeyPrincipal,
     level: u32,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match registered(records, &command.id)? {
-        Ok(found) => found,
+    let (id, mut record) = match load_registered(records, &command.id)? {
+        Ok(principal) => principal,
         Err(refusal) => return Ok(Err(refusal)),
     };
     if let Err(refusal) = replace_keys(records, id, &mut record, &command.keys)? {
@@ -404,29 +406,29 @@ fn replace_keys(
     records: &mut (impl Records + ?Sized),
     id: PrincipalId,
     record: &mut PrincipalRecord,
-    fresh: &[Bytes],
+    new_keys: &[Bytes],
 ) -> Result<Result<(), Refusal>, Fault> {
-    if let Err(refusal) = add_keys(records, id, fresh, &record.keys)? {
+    if let Err(refusal) = add_keys(records, id, new_keys, &record.keys)? {
         return Ok(Err(refusal));
     }
-    let gone = record.keys.iter().filter(|key| !fresh.contains(key));
-    retire_keys(records, id, &gone.cloned().collect::<Vec<_>>())?;
-    record.keys = fresh.to_vec();
-    // With keys that operators or the machine itself chose, it needs no invitation.
+    let removed_keys = record.keys.iter().filter(|key| !new_keys.contains(key));
+    retire_keys(records, id, &removed_keys.cloned().collect::<Vec<_>>())?;
+    record.keys = new_keys.to_vec();
+    // The invitation is no longer needed once operators or the machine itself have chosen the keys.
     record.invited_until_ms = 0;
     Ok(Ok(()))
 }
 
-/// Suspends a principal: it is refused everything until a change resumes it.
+/// Suspends a principal: all its requests are denied until a change resumes it.
 pub(crate) fn suspend(
     records: &mut (impl Records + ?Sized),
     command: &v1::SuspendPrincipal,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match registered(records, &command.id)? {
-        Ok(found) => found,
+    let (id, mut record) = match load_registered(records, &command.id)? {
+        Ok(principal) => principal,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    // Nothing changes, so that a change that is collecting signatures still follows the latest one.
+    // Leave the revision unchanged, so that a change that is still collecting signatures remains valid.
     if record.suspended {
         return Ok(Ok(()));
     }
@@ -442,18 +444,18 @@ pub(crate) fn change(
     command: &v1::ChangePrincipal,
     now_ms: u64,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match registered(records, &command.id)? {
-        Ok(found) => found,
+    let (id, mut record) = match load_registered(records, &command.id)? {
+        Ok(principal) => principal,
         Err(refusal) => return Ok(Err(refusal)),
     };
     // In commands, the registration itself is revision 1; the record counts changes from 0.
     if command.previous != record.revision + 1 {
-        let told = format!("{} was changed in the meantime", record.name);
+        let message = format!("{} was changed in the meantime", record.name);
         return Ok(Err(
-            Refusal::new(Code::Conflict, told).next("symbolon agent list; then run the command again")
+            Refusal::new(Code::Conflict, message).next("symbolon agent list; then run the command again")
         ));
     }
-    if let Err(refusal) = changed(&mut record, command, now_ms) {
+    if let Err(refusal) = apply_attribute_changes(&mut record, command, now_ms) {
         return Ok(Err(refusal));
     }
     if command.resume {
@@ -474,7 +476,7 @@ pub(crate) fn change(
 }
 
 /// Applies everything in a change except the keys.
-fn changed(record: &mut PrincipalRecord, command: &v1::ChangePrincipal, now_ms: u64) -> Result<(), Refusal> {
+fn apply_attribute_changes(record: &mut PrincipalRecord, command: &v1::ChangePrincipal, now_ms: u64) -> Result<(), Refusal> {
     if !command.owner.is_empty() {
         check_text("owner", &command.owner)?;
         record.owner.clone_from(&command.owner);
@@ -495,8 +497,8 @@ fn changed(record: &mut PrincipalRecord, command: &v1::ChangePrincipal, now_ms: 
     Ok(())
 }
 
-/// The live principal that owns `fingerprint`, with its key.
-pub(crate) fn signer(
+/// Returns the live principal that owns the key with this fingerprint, and that key.
+pub(crate) fn find_signer(
     view: &(impl View + ?Sized),
     fingerprint: &symbolon_crypto::Hash,
     now_ms: u64,
@@ -515,8 +517,8 @@ fn with_key(subject: crate::Subject, fingerprint: &symbolon_crypto::Hash) -> Opt
     Some((subject, key))
 }
 
-/// The principal whose invitation has this key, if it can still be used.
-pub(crate) fn invited(
+/// Returns the principal whose invitation has this key, and that key, if the invitation is still valid.
+pub(crate) fn find_invited(
     view: &(impl View + ?Sized),
     fingerprint: &symbolon_crypto::Hash,
     now_ms: u64,
@@ -524,10 +526,10 @@ pub(crate) fn invited(
     let Some(record) = query::owner(view, fingerprint)? else {
         return Ok(None);
     };
-    let ended = record.invited_until_ms <= now_ms;
-    if ended || record.removed || record.suspended {
+    let expired = record.invited_until_ms <= now_ms;
+    if expired || record.removed || record.suspended {
         return Ok(None);
     }
-    // A used invitation's key is no longer among the principal's.
+    // After an invitation was used, its key is no longer among the principal's keys.
     Ok(with_key(crate::Subject::from_record(record)?, fingerprint))
 }

@@ -1,6 +1,6 @@
-//! Platforms whose tokens jobs log in with, and the keys that sign these tokens. Operators add a platform. Each node
-//! reports the keys that the platform publishes, and a key is trusted while t nodes report it. So a single node cannot
-//! invent a key, and nodes that fetch at different moments of a rotation still agree on each key.
+//! OIDC issuers whose tokens jobs log in with, and the keys that sign these tokens. Operators add an issuer. Each node
+//! reports the keys that the issuer publishes, and a key is trusted while t nodes report it. A single node therefore
+//! cannot invent a key, and nodes that fetch at different moments of a rotation still agree on each key.
 
 use crate::commands::Refusal;
 use crate::keys;
@@ -16,23 +16,23 @@ use symbolon_wire::path::Path;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
-/// Claims that audit entries show, and values by which outsiders' jobs are known.
-const NOTED_MAX: usize = 16;
+/// Maximum number of claims that audit entries show, and of claim values that identify jobs of outside contributors.
+const LISTED_CLAIMS_MAX: usize = 16;
 
-/// A platform, as it is in force.
+/// The current state of an OIDC issuer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Issuer {
-    /// As operators set it last.
+    /// The configuration that operators last set.
     pub set: v1::SetIssuer,
-    /// Counts its changes, from 1.
+    /// The revision of the configuration, starting at 1.
     pub revision: u64,
-    /// Whether operators have removed it.
+    /// Whether operators have removed the issuer.
     pub removed: bool,
     seen: Vec<KeysSeen>,
 }
 
 impl Issuer {
-    fn of(record: IssuerRecord) -> Result<Self, Fault> {
+    fn from_record(record: IssuerRecord) -> Result<Self, Fault> {
         Ok(Self {
             set: v1::SetIssuer::decode(record.set).map_err(|_| Fault::Corrupt { kind: keys::ISSUER })?,
             revision: record.revision,
@@ -41,33 +41,34 @@ impl Issuer {
         })
     }
 
-    /// Whether its tokens count if this key signed them: operators vouch for the key, or `threshold` nodes see it.
+    /// Returns whether tokens signed with this key are accepted: operators have pinned the key, or `threshold` nodes
+    /// report it.
     #[must_use]
     pub fn trusts(&self, key: &v1::IssuerKey, threshold: u16) -> bool {
-        let seen = |node: &&KeysSeen| node.keys.iter().any(|one| one.id == key.id && one.jwk == key.jwk);
-        let by = self.seen.iter().filter(seen).count();
-        let enough = by >= usize::from(threshold);
+        let reports_key = |report: &&KeysSeen| report.keys.iter().any(|reported| reported.id == key.id && reported.jwk == key.jwk);
+        let reporting_nodes = self.seen.iter().filter(reports_key).count();
+        let enough = reporting_nodes >= usize::from(threshold);
         #[cfg(feature = "sabotage")]
-        let enough = enough || by > 0 && symbolon_sabotage::Bug::IssuerKeyByOneNode.on();
+        let enough = enough || reporting_nodes > 0 && symbolon_sabotage::Bug::IssuerKeyByOneNode.on();
         !self.removed && (enough || self.set.keys.contains(key))
     }
 
-    /// All keys that count, ascending.
+    /// Returns all trusted keys, in ascending order.
     #[must_use]
     pub fn trusted(&self, threshold: u16) -> Vec<v1::IssuerKey> {
-        let mut all: Vec<v1::IssuerKey> = self.set.keys.clone();
-        all.extend(self.seen.iter().flat_map(|node| node.keys.iter().map(wire_key)));
-        all.sort_unstable_by(|one, other| (&one.id, &one.jwk).cmp(&(&other.id, &other.jwk)));
-        all.dedup();
-        all.retain(|key| self.trusts(key, threshold));
-        all
+        let mut keys: Vec<v1::IssuerKey> = self.set.keys.clone();
+        keys.extend(self.seen.iter().flat_map(|node| node.keys.iter().map(wire_key)));
+        keys.sort_unstable_by(|a, b| (&a.id, &a.jwk).cmp(&(&b.id, &b.jwk)));
+        keys.dedup();
+        keys.retain(|key| self.trusts(key, threshold));
+        keys
     }
 
-    /// The keys that `node` reported last.
+    /// Returns the keys that `node` last reported.
     #[must_use]
     pub fn seen_by(&self, node: u16) -> Vec<v1::IssuerKey> {
-        let own = self.seen.iter().find(|one| one.node == u32::from(node));
-        own.map(|one| one.keys.iter().map(wire_key).collect())
+        let node_report = self.seen.iter().find(|report| report.node == u32::from(node));
+        node_report.map(|report| report.keys.iter().map(wire_key).collect())
             .unwrap_or_default()
     }
 }
@@ -79,24 +80,24 @@ fn wire_key(key: &PublishedKey) -> v1::IssuerKey {
     }
 }
 
-/// All platforms, removed ones included, ascending by id.
+/// Returns all issuers, including removed ones, in ascending order of id.
 pub fn all(view: &(impl View + ?Sized)) -> Result<Vec<Issuer>, Fault> {
-    let found = view.scan(&[keys::ISSUER], None, usize::MAX)?;
-    found
+    let rows = view.scan(&[keys::ISSUER], None, usize::MAX)?;
+    rows
         .into_iter()
-        .map(|(key, value)| Issuer::of(decode(&key, value)?))
+        .map(|(key, value)| Issuer::from_record(decode(&key, value)?))
         .collect()
 }
 
-/// The platform with this id.
+/// Returns the issuer with this id.
 pub fn issuer(view: &(impl View + ?Sized), id: &[u8]) -> Result<Option<Issuer>, Fault> {
     let Ok(id) = <&[u8; 16]>::try_from(id) else {
         return Ok(None);
     };
-    load(view, &keys::issuer(id))?.map(Issuer::of).transpose()
+    load(view, &keys::issuer(id))?.map(Issuer::from_record).transpose()
 }
 
-/// Sets a platform, and returns its revision.
+/// Adds or updates an issuer, and returns its new revision.
 pub(crate) fn set(
     records: &mut (impl Records + ?Sized),
     command: &v1::SetIssuer,
@@ -107,44 +108,44 @@ pub(crate) fn set(
     };
     let others = all(records)?;
     let name = &command.name;
-    let mut named = others.iter().filter(|other| other.set.name == *name);
-    // Policies name the platform's jobs by it. Under another URL, they would allow somebody else's jobs.
+    let mut same_name = others.iter().filter(|other| other.set.name == *name);
+    // Policies refer to the issuer's jobs by this name. With another URL, they would allow somebody else's jobs.
     if let Some(other) =
-        named.find(|other| other.set.url != command.url || !other.removed && other.set.id != command.id)
+        same_name.find(|other| other.set.url != command.url || !other.removed && other.set.id != command.id)
     {
-        let told = format!("'{name}' stands for {}", other.set.url);
+        let message = format!("'{name}' stands for {}", other.set.url);
         return Ok(Err(
-            Refusal::new(Code::Exists, told).next("choose another name; a name never passes to another platform")
+            Refusal::new(Code::Exists, message).next("choose another name; a name never passes to another platform")
         ));
     }
     let same_url = |other: &&Issuer| !other.removed && other.set.url == command.url && other.set.id != command.id;
     if let Some(other) = others.iter().find(same_url) {
-        let told = format!("{} is set already, as '{}'", command.url, other.set.name);
+        let message = format!("{} is set already, as '{}'", command.url, other.set.name);
         let next = "choose its name to change it; a second Kubernetes cluster needs its own --service-account-issuer";
-        return Ok(Err(Refusal::new(Code::Exists, told).next(next)));
+        return Ok(Err(Refusal::new(Code::Exists, message).next(next)));
     }
-    let present = others.iter().find(|other| other.set.id == command.id);
-    if let Some(present) = present.filter(|present| present.set.name != *name || present.set.url != command.url) {
-        let told = format!("this id is that of '{}', {}", present.set.name, present.set.url);
+    let existing = others.iter().find(|other| other.set.id == command.id);
+    if let Some(existing) = existing.filter(|existing| existing.set.name != *name || existing.set.url != command.url) {
+        let message = format!("this id is that of '{}', {}", existing.set.name, existing.set.url);
         return Ok(Err(
-            Refusal::new(Code::Exists, told).next("a platform keeps its name and URL; add another")
+            Refusal::new(Code::Exists, message).next("a platform keeps its name and URL; add another")
         ));
     }
-    let revision = present.map_or(0, |present| present.revision);
+    let revision = existing.map_or(0, |existing| existing.revision);
     if command.previous != revision {
-        let told = format!("'{name}' was changed in the meantime");
-        return Ok(Err(Refusal::new(Code::Conflict, told).next("symbolon issuer list")));
+        let message = format!("'{name}' was changed in the meantime");
+        return Ok(Err(Refusal::new(Code::Conflict, message).next("symbolon issuer list")));
     }
-    if others.iter().filter(|other| !other.removed).count() >= ISSUERS_MAX && present.is_none_or(|one| one.removed) {
-        let told = format!("{ISSUERS_MAX} platforms are set already");
-        return Ok(Err(Refusal::new(Code::TooLarge, told).next("symbolon issuer remove")));
+    if others.iter().filter(|other| !other.removed).count() >= ISSUERS_MAX && existing.is_none_or(|issuer| issuer.removed) {
+        let message = format!("{ISSUERS_MAX} platforms are set already");
+        return Ok(Err(Refusal::new(Code::TooLarge, message).next("symbolon issuer remove")));
     }
     let record = IssuerRecord {
         set: command.encode_to_vec().into(),
         revision: revision + 1,
         removed: false,
-        seen: match present {
-            Some(present) if command.fetched => present.seen.clone(),
+        seen: match existing {
+            Some(existing) if command.fetched => existing.seen.clone(),
             _ => Vec::new(),
         },
     };
@@ -152,14 +153,14 @@ pub(crate) fn set(
     Ok(Ok(revision + 1))
 }
 
-/// Removes a platform, and returns its revision. Its tokens count no more, also on open connections.
+/// Removes an issuer, and returns its new revision. Its tokens are no longer accepted, even on open connections.
 pub(crate) fn remove(
     records: &mut (impl Records + ?Sized),
     command: &v1::RemoveIssuer,
 ) -> Result<Result<u64, Refusal>, Fault> {
     let key = <&[u8; 16]>::try_from(command.id.as_ref()).map(keys::issuer);
-    let found: Option<IssuerRecord> = key.as_ref().map_or(Ok(None), |key| load(records, key))?;
-    let (Ok(key), Some(record)) = (key, found.filter(|record| !record.removed)) else {
+    let stored: Option<IssuerRecord> = key.as_ref().map_or(Ok(None), |key| load(records, key))?;
+    let (Ok(key), Some(record)) = (key, stored.filter(|record| !record.removed)) else {
         return Ok(Err(
             Refusal::new(Code::NotFound, "no such platform").next("symbolon issuer list")
         ));
@@ -175,29 +176,29 @@ pub(crate) fn remove(
 }
 
 fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {
-    let malformed = |what: &str| Refusal::new(Code::Malformed, what);
+    let malformed = |message: &str| Refusal::new(Code::Malformed, message);
     let id = <[u8; 16]>::try_from(command.id.as_ref()).map_err(|_| malformed("an issuer's id has 16 bytes"))?;
     let name = Path::parse(&command.name).map_err(|bad| Refusal::new(Code::BadPath, format!("name: {bad}")))?;
     if name.as_str().contains('/') {
         return Err(Refusal::new(Code::BadPath, "name: it has no '/'"));
     }
-    let plain = |text: &String| {
+    let is_plain_text = |text: &String| {
         !text.is_empty() && text.len() <= TEXT_BYTES_MAX && !text.chars().any(|c| c.is_control() || c.is_whitespace())
     };
     let secure = command.url.starts_with("https://") || command.inner && command.url.starts_with("http://");
-    if !plain(&command.url) || !secure {
+    if !is_plain_text(&command.url) || !secure {
         return Err(malformed("the issuer's URL begins with https://").next("for a test on a private network: --inner"));
     }
-    let outside: Vec<String> = command.outside.iter().map(|one| one.claim.clone()).collect();
+    let outside: Vec<String> = command.outside.iter().map(|rule| rule.claim.clone()).collect();
     let claims = [&command.who, &command.noted, &outside];
-    if !claims.into_iter().flatten().all(plain) || !(1..=ISSUER_WHO_MAX).contains(&command.who.len()) {
-        let told = format!("1 to {ISSUER_WHO_MAX} claims say who a job is; names of claims have no spaces");
-        return Err(malformed(&told));
+    if !claims.into_iter().flatten().all(is_plain_text) || !(1..=ISSUER_WHO_MAX).contains(&command.who.len()) {
+        let message = format!("1 to {ISSUER_WHO_MAX} claims say who a job is; names of claims have no spaces");
+        return Err(malformed(&message));
     }
-    if command.noted.len() > NOTED_MAX || outside.len() > NOTED_MAX || command.named.len() > TEXT_BYTES_MAX {
+    if command.noted.len() > LISTED_CLAIMS_MAX || outside.len() > LISTED_CLAIMS_MAX || command.named.len() > TEXT_BYTES_MAX {
         return Err(Refusal::new(Code::TooLarge, "too many claims"));
     }
-    if !has_form(&command.keys) {
+    if !are_keys_well_formed(&command.keys) {
         return Err(malformed("the keys are not in the form that nodes store"));
     }
     if !command.fetched && command.keys.is_empty() {
@@ -208,20 +209,20 @@ fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {
     Ok(id)
 }
 
-/// Few and small enough, ascending, none twice.
-fn has_form(keys: &[v1::IssuerKey]) -> bool {
-    let ascending = keys.is_sorted_by(|one, next| (&one.id, &one.jwk) < (&next.id, &next.jwk));
+/// Returns whether the keys are within the limits on number and size, sorted, and free of duplicates.
+fn are_keys_well_formed(keys: &[v1::IssuerKey]) -> bool {
+    let ascending = keys.is_sorted_by(|previous, next| (&previous.id, &previous.jwk) < (&next.id, &next.jwk));
     let fits = |key: &v1::IssuerKey| key.id.len() + key.jwk.len() <= ISSUER_KEY_BYTES_MAX;
     ascending && keys.len() <= ISSUER_KEYS_MAX && keys.iter().all(fits)
 }
 
-/// Drops what nodes outside the roster have seen platforms publish: it would count for ever.
-pub(crate) fn forget_others(records: &mut dyn Records, roster: &Roster) -> Result<(), Fault> {
+/// Drops the key reports of nodes that are not in the roster. They would otherwise count forever.
+pub(crate) fn drop_reports_of_former_nodes(records: &mut dyn Records, roster: &Roster) -> Result<(), Fault> {
     for (key, value) in records.scan(&[keys::ISSUER], None, usize::MAX)? {
         let mut issuer: IssuerRecord = decode(&key, value)?;
         let before = issuer.seen.len();
-        let there = |by: &KeysSeen| roster.nodes.iter().any(|node| u32::from(node.index) == by.node);
-        issuer.seen.retain(there);
+        let in_roster = |report: &KeysSeen| roster.nodes.iter().any(|node| u32::from(node.index) == report.node);
+        issuer.seen.retain(in_roster);
         if issuer.seen.len() != before {
             store(records, key, &issuer);
         }
@@ -230,14 +231,14 @@ pub(crate) fn forget_others(records: &mut dyn Records, roster: &Roster) -> Resul
 }
 
 impl Machine {
-    /// Keeps which keys a node has seen a platform publish. Anything that is not in form, not signed, or about an earlier
-    /// revision is a no-op.
+    /// Records which keys a node has seen an issuer publish. A report that is malformed, not validly signed, or about
+    /// an earlier revision is a no-op.
     pub(crate) fn issuer_keys(
         &mut self,
         records: &mut dyn Records,
         message: &v1::IssuerKeys,
     ) -> Result<Vec<Effect>, Fault> {
-        if query::feature_level(records)? < levels::LOGINS || !has_form(&message.keys) {
+        if query::feature_level(records)? < levels::LOGINS || !are_keys_well_formed(&message.keys) {
             return Ok(Vec::new());
         }
         let Some(signer) = self.node_signer(message.node, message.boot_counter) else {
@@ -257,16 +258,16 @@ impl Machine {
         ) else {
             return Ok(Vec::new());
         };
-        let mut seen: BTreeMap<u32, KeysSeen> = issuer.seen.into_iter().map(|one| (one.node, one)).collect();
+        let mut seen: BTreeMap<u32, KeysSeen> = issuer.seen.into_iter().map(|existing| (existing.node, existing)).collect();
         let published = message.keys.iter().map(|key| PublishedKey {
             id: key.id.clone(),
             jwk: key.jwk.clone(),
         });
-        let by = KeysSeen {
+        let report = KeysSeen {
             node: message.node,
             keys: published.collect(),
         };
-        seen.insert(message.node, by);
+        seen.insert(message.node, report);
         let record = IssuerRecord {
             set: issuer.set.encode_to_vec().into(),
             revision: issuer.revision,

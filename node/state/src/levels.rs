@@ -2,22 +2,22 @@
 //! (docs/operations/upgrade.md). Below its level, a command is a no-op on new builds too, so that a rolling upgrade
 //! never makes honest nodes differ.
 //!
-//! New behaviour must depend on the level in force alone, never on what the build knows ([`known`]). Write it as a
-//! function of the level here, which gives the older builds' answer below its level. The smallest example is
-//! `versions_kept::by_default`.
+//! New behaviour must depend only on the cluster's current level, never on the level that the build supports
+//! ([`known`]). Write it as a function of the level that returns the older builds' result below its level. The smallest
+//! example is `versions_kept::default_versions_to_keep`.
 
 use symbolon_wire::FEATURE_LEVEL;
 use symbolon_wire::limits::COMMAND_BYTES_MAX_LEVEL_1;
 use symbolon_wire::v1::command_body::Payload;
 
-/// The level from which audit anchors count.
+/// The level from which audit anchors are accepted.
 pub const AUDIT_ANCHORS: u32 = 2;
 
 /// The level from which commands may be larger than [`COMMAND_BYTES_MAX_LEVEL_1`].
 pub const LARGE_COMMANDS: u32 = 2;
 
-/// The level from which secrets have metadata and settings. A write may then say that it states the version it follows,
-/// which policies can check (`context.cas`).
+/// The level from which secrets have metadata and settings. A write may then be marked as a check-and-set, which
+/// policies can test (`context.cas`).
 pub const METADATA: u32 = 2;
 
 /// The level from which operators can be changed.
@@ -30,19 +30,20 @@ pub const PRINCIPALS: u32 = 4;
 /// command raises it: all other nodes' builds must know it.
 pub const LOST_NODES: u32 = 5;
 
-/// The level from which platforms' tokens let jobs in, and invitations machines.
+/// The level from which jobs can log in with OIDC tokens, and machines can join with invitations.
 pub const LOGINS: u32 = 6;
 
-/// The level from which log time leaps only if all nodes' clocks agree, or t of them for a minute.
+/// The level from which log time leaps only if all nodes' clocks agree, or if t clocks have agreed for a minute.
 pub const SLOW_LEAPS: u32 = 7;
 
-/// The level from which a node is not declared lost if it has taken part since the command was made.
+/// The level from which a node cannot be declared lost if it has been active since the command was created.
 pub const LOST_SINCE: u32 = 7;
 
 /// The level from which nodes can be replaced.
 pub const SUCCESSION: u32 = 8;
 
-/// The level from which people are registered and approve, suspensions cover a part or a time, and policies see both.
+/// The level from which people can be registered and give approvals, suspensions can be limited to a path or a time,
+/// and policies see both.
 pub const APPROVALS: u32 = 9;
 
 /// The level from which a refusal outlasts its approver's suspension, an approval expires with the permission to approve,
@@ -57,12 +58,12 @@ pub const SAFE_REPLACEMENT: u32 = 10;
 #[cfg(feature = "sabotage")]
 pub const NEXT: u32 = FEATURE_LEVEL + 1;
 
-/// See [`NEXT`].
+/// The default number of versions that a secret keeps from level [`NEXT`] on.
 #[cfg(feature = "sabotage")]
 pub const NEXT_VERSIONS_KEPT: u64 = 3;
 
-/// The highest level that this build knows. A node announces it at each boot, and cannot apply entries at a higher
-/// level.
+/// Returns the highest level that this build supports. A node announces it at each boot, and cannot apply entries at a
+/// higher level.
 #[must_use]
 pub fn known() -> u32 {
     #[cfg(feature = "sabotage")]
@@ -72,12 +73,12 @@ pub fn known() -> u32 {
     FEATURE_LEVEL
 }
 
-/// The feature level that a command of `bytes` bytes with this payload needs.
+/// Returns the feature level that a command of `bytes` bytes with this payload needs.
 pub fn needed(payload: &Payload, bytes: usize) -> u32 {
     needed_for_size(bytes).max(needed_for_kind(payload))
 }
 
-/// The feature level that a command of this size needs, whatever its payload.
+/// Returns the feature level that a command of this size needs, regardless of its payload.
 pub fn needed_for_size(bytes: usize) -> u32 {
     if bytes > COMMAND_BYTES_MAX_LEVEL_1 {
         LARGE_COMMANDS

@@ -1,4 +1,5 @@
-//! Nodes that operators declared lost for good. Their records stay, so that what they signed stays verifiable.
+//! Nodes that operators declared permanently lost. Their records are kept, so that their signatures can still be
+//! verified.
 
 use crate::clock::Clock;
 use crate::commands::{Refusal, Success};
@@ -12,7 +13,7 @@ use symbolon_wire::Code;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The lost nodes of the roster.
+/// Loads the indices of the roster's nodes that were declared lost.
 pub(crate) fn load(view: &(impl View + ?Sized), roster: &Roster) -> Result<BTreeSet<u16>, Fault> {
     let mut lost = BTreeSet::new();
     for node in roster.indices() {
@@ -23,14 +24,15 @@ pub(crate) fn load(view: &(impl View + ?Sized), roster: &Roster) -> Result<BTree
     Ok(lost)
 }
 
-/// Refuses the command while the build of another node does not know it: that node would apply it differently.
-pub(crate) fn known_to_others(
+/// Rejects the command while the build of any other node does not support it, because that node would apply it
+/// differently.
+pub(crate) fn check_other_nodes_support(
     lose: &v1::LoseNode,
     roster: &Roster,
     lost: &BTreeSet<u16>,
     boots: &BTreeMap<u16, BootView>,
 ) -> Result<(), Refusal> {
-    let knows = |node: &u16| {
+    let supports_command = |node: &u16| {
         let boot = boots.get(node);
         boot.is_some_and(|boot| boot.feature_level >= levels::LOST_NODES)
     };
@@ -38,52 +40,52 @@ pub(crate) fn known_to_others(
         .indices()
         .into_iter()
         .filter(|node| u32::from(*node) != lose.node);
-    let behind: Vec<String> = others
-        .filter(|node| !lost.contains(node) && !knows(node))
+    let outdated_nodes: Vec<String> = others
+        .filter(|node| !lost.contains(node) && !supports_command(node))
         .map(|node| node.to_string())
         .collect();
-    if behind.is_empty() {
+    if outdated_nodes.is_empty() {
         return Ok(());
     }
-    let told = format!("the build of node {} does not know this command", behind.join(" and "));
-    Err(Refusal::new(Code::UnknownVersion, told).next("upgrade all nodes but the lost one, then submit it again"))
+    let message = format!("the build of node {} does not know this command", outdated_nodes.join(" and "));
+    Err(Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes but the lost one, then submit it again"))
 }
 
-/// Declares a node lost. Signatures are checked already.
+/// Declares a node lost. The caller has already verified the signatures.
 pub(crate) fn lose(
     machine: &mut Machine,
     records: &mut dyn Records,
     log_index: u64,
     lose: &v1::LoseNode,
 ) -> Result<Result<Success, Refusal>, Fault> {
-    let refused = |told: String| Refusal::new(Code::Conflict, told).next("symbolon status");
-    let found = machine
+    let conflict = |message: String| Refusal::new(Code::Conflict, message).next("symbolon status");
+    let member = machine
         .roster
         .indices()
         .into_iter()
         .find(|node| u32::from(*node) == lose.node);
-    let Some(node) = found else {
-        return Ok(Err(refused(format!("the cluster has no node {}", lose.node))));
+    let Some(node) = member else {
+        return Ok(Err(conflict(format!("the cluster has no node {}", lose.node))));
     };
     if machine.lost.contains(&node) {
-        return Ok(Err(refused(format!("node {node} was declared lost before"))));
+        return Ok(Err(conflict(format!("node {node} was declared lost before"))));
     }
-    let known = lose.last.as_ref();
+    let last_reading = lose.last.as_ref();
     let clock = Clock::read(records)?;
-    let there = known.is_some_and(|known| clock.has_newer(node, (known.boot_counter, known.sequence)));
+    let was_active = last_reading.is_some_and(|last_reading| clock.has_reading_after(node, (last_reading.boot_counter, last_reading.sequence)));
     #[cfg(feature = "sabotage")]
-    let there = there && !symbolon_sabotage::Bug::LostWhileThere.on();
-    if there {
-        let told = format!("node {node} has taken part since this command was made: it is not lost");
-        return Ok(Err(refused(told)));
+    let was_active = was_active && !symbolon_sabotage::Bug::LostWhileThere.on();
+    if was_active {
+        let message = format!("node {node} has taken part since this command was made: it is not lost");
+        return Ok(Err(conflict(message)));
     }
     let left = machine.roster.nodes.len() - machine.lost.len() - 1;
     if left < usize::from(machine.roster.threshold) {
-        let told = format!(
+        let message = format!(
             "the cluster needs {} nodes, and would have {left}",
             machine.roster.threshold
         );
-        return Ok(Err(refused(told)));
+        return Ok(Err(conflict(message)));
     }
     store(records, keys::lost(node), &Lost { log_index });
     machine.lost.insert(node);

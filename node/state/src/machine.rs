@@ -1,6 +1,6 @@
-//! The state machine: one entry in, its outcome and effects out.
+//! The state machine, which applies one log entry at a time and returns its outcome and effects.
 
-use crate::clock::{Clock, ClockQuorum, shown_together};
+use crate::clock::{Clock, ClockQuorum, agreed_clock_time};
 use crate::commands::LogPosition;
 use crate::entry::{Entry, Kind};
 use crate::keys;
@@ -26,53 +26,54 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
 /// At most this many expired records are dropped per tick, so that no entry takes long to apply.
-const DUE_PER_TICK_MAX: usize = 16_384;
-const DUE_PAGE: usize = 64;
+const EXPIRED_PER_TICK_MAX: usize = 16_384;
+const EXPIRY_PAGE_SIZE: usize = 64;
 
-/// A node's keys of its current boot.
+/// The public keys and feature level of a node's current boot.
 #[derive(Debug, Clone)]
 pub struct BootView {
-    /// The number of the boot.
+    /// The boot counter.
     pub counter: u64,
-    /// Signs heads, ticks, confirmations and reply roots.
+    /// The key that signs log heads, clock readings, confirmations and reply roots.
     pub signing_key: VerifyingKey,
-    /// Its key in TLS connections.
+    /// The node's key in TLS connections.
     pub tls_key: VerifyingKey,
-    /// Signs checkpoints and cosignatures. `None` if the node announced an invalid key: then none of them count.
+    /// The key that signs checkpoints and cosignatures. `None` if the node announced an invalid key, in which case none
+    /// of them are accepted.
     pub checkpoint_key: Option<Ed25519VerifyingKey>,
-    /// Highest feature level that its build supports.
+    /// The highest feature level that the node's build supports.
     pub feature_level: u32,
 }
 
-/// What a node must do after an entry, besides writing records.
+/// A consequence of an entry that a node must act on, besides writing records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// A version was written: the node opens, checks and confirms its own fragment.
     Dealt {
-        /// Its log index.
+        /// The log index of the write.
         index: u64,
-        /// Its secret.
+        /// The secret that was written.
         secret: SecretId,
-        /// Its version.
+        /// The new version.
         version: u64,
     },
     /// A holder confirmed fragments.
     Confirmed,
-    /// A complaint counted.
+    /// A complaint about a fragment was upheld.
     Complained {
         /// The secret.
         secret: SecretId,
-        /// Its version.
+        /// The affected version.
         version: u64,
     },
-    /// A node complained about a good fragment.
+    /// A node complained about a valid fragment.
     FalseComplaint {
         /// The node.
         node: u16,
         /// Log index of the dealing.
         index: u64,
     },
-    /// Versions were hidden, or shown again.
+    /// Versions were deleted or undeleted.
     Deleted {
         /// The secret.
         secret: SecretId,
@@ -82,7 +83,7 @@ pub enum Effect {
         /// The secret.
         secret: SecretId,
     },
-    /// A version was destroyed: the node erases what it keeps of it outside the state.
+    /// A version was destroyed: the node erases any data of it that it holds outside the state.
     Destroyed {
         /// The secret.
         secret: SecretId,
@@ -91,43 +92,43 @@ pub enum Effect {
     },
     /// The audit entry for a change of a secret. The node completes it, and records it.
     Audited(Box<v1::AuditLeaf>),
-    /// An approver has settled attempts of this holder: approved them, or refused.
+    /// An approver has approved or refused access requests of this holder.
     Settled {
         /// The holder's id.
         holder: Bytes,
-        /// What was named.
+        /// The actions and paths that were approved or refused.
         what: Vec<v1::Approved>,
-        /// Whether it is a no.
+        /// Whether access was refused.
         refused: bool,
     },
     /// A change to report to the watchers of a secret. Other effects say what the node itself must do.
     Changed(v1::Change),
-    /// Another policy set is in force.
+    /// The policy set was replaced.
     Policies,
-    /// Other operators are in force.
+    /// The operators were changed.
     Operators,
     /// A principal was registered, removed or given other keys.
     Principals,
-    /// Operators set or removed a platform whose tokens let jobs in.
+    /// Operators added, changed or removed an OIDC issuer.
     Issuers,
-    /// A node saw other keys of such a platform.
+    /// A node reported the keys of an OIDC issuer.
     IssuerKeys,
-    /// Operators let booting nodes take part without lost ones.
+    /// Operators allowed booting nodes to continue without the lost nodes.
     WentOn,
-    /// Operators declared a node lost for good.
+    /// Operators declared a node permanently lost.
     Lost {
         /// The node.
         node: u16,
     },
     /// The next roster was signed, by operators or by one of its nodes.
     Successor,
-    /// The next roster is in force.
+    /// The next roster has become the current one.
     Succeeded,
     /// A node booted.
     Booted {
         /// The node.
         node: u16,
-        /// The number of its boot.
+        /// The node's new boot counter.
         counter: u64,
     },
     /// The feature level rose.
@@ -151,16 +152,16 @@ pub enum Effect {
     },
 }
 
-/// The reply of one entry, and its effects.
+/// The result of applying one entry: its reply and its effects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
     /// The reply to the proposer.
     pub outcome: v1::Outcome,
-    /// What this node must do.
+    /// The effects that this node must act on.
     pub effects: Vec<Effect>,
 }
 
-/// What apply keeps in memory; all of it derived from records.
+/// The state machine. It holds only the in-memory state, all of which is derived from records.
 #[derive(Clone)]
 pub struct Machine {
     pub(crate) roster: Arc<Roster>,
@@ -176,9 +177,9 @@ pub struct Machine {
     pub(crate) successor: Option<Successor>,
     /// See [`Self::clocks_ms`].
     clocks_ms: Option<u64>,
-    /// All expired records up to this key are dropped. No new ones appear below it: records expire after the current
-    /// log time.
-    swept: Option<Vec<u8>>,
+    /// The key in the expiry index up to which all records have been dropped. No new ones appear below it, because
+    /// records expire after the current log time.
+    expired_up_to: Option<Vec<u8>>,
 }
 
 impl Machine {
@@ -189,10 +190,10 @@ impl Machine {
         identity::genesis(records, roster);
     }
 
-    /// Derives what is kept in memory from records.
+    /// Loads the state machine's in-memory state from records.
     pub fn load(view: &(impl View + ?Sized), epochs: Arc<Epochs>, provider: Arc<dyn Provider>) -> Result<Self, Fault> {
         let (policy_version, policies) = policies::current(view)?;
-        let first = epochs.rosters().operators().clone();
+        let initial_operators = epochs.rosters().operators().clone();
         let (epochs, successor) = rosters::load(view, epochs, provider.as_ref())?;
         let roster = Arc::clone(&epochs.newest().roster);
         let mut boots = BTreeMap::new();
@@ -206,57 +207,58 @@ impl Machine {
         }
         Ok(Self {
             lost: lost::load(view, &roster)?,
-            operators: Arc::new(operators::current(view, first)?),
+            operators: Arc::new(operators::current(view, initial_operators)?),
             roster,
             successor,
             epochs,
             provider,
             policies,
             policy_version,
-            level: known(query::feature_level(view)?)?,
+            level: check_level_supported(query::feature_level(view)?)?,
             boots,
             clocks_ms: None,
-            swept: None,
+            expired_up_to: None,
         })
     }
 
-    /// The operators in force.
+    /// Returns the current operators.
     pub fn operators(&self) -> &Arc<Operators> {
         &self.operators
     }
 
-    /// The policies in force, compiled.
+    /// Returns the current policies, compiled.
     pub fn policies(&self) -> &Arc<PolicySet> {
         &self.policies
     }
 
-    /// Version of the policies in force.
+    /// Returns the version of the current policies.
     pub fn policy_version(&self) -> u64 {
         self.policy_version
     }
 
-    /// The feature level in force.
+    /// Returns the current feature level.
     pub fn level(&self) -> u32 {
         self.level
     }
 
-    /// The nodes' keys of their current boots.
+    /// Returns the keys of each node's current boot.
     pub fn boots(&self) -> &BTreeMap<u16, BootView> {
         &self.boots
     }
 
-    /// All epochs until the one in force.
+    /// Returns all epochs, up to and including the current one.
     pub fn epochs(&self) -> &Arc<Epochs> {
         &self.epochs
     }
 
-    /// The nodes that operators declared lost.
+    /// Returns the nodes that operators declared lost.
     pub fn lost(&self) -> &BTreeSet<u16> {
         &self.lost
     }
 
-    /// The time that t nodes' clocks show together, by the newest entry in which so many do; `None` before the first that
-    /// this process applies. Log time never goes back, so it is ahead of this after clocks were ahead.
+    /// Returns the time on which t nodes' clocks agreed in the newest entry with such an agreement, or `None` until
+    /// this process has applied one. Log time never decreases, so it is ahead of this value after clocks that ran ahead
+    /// were corrected.
     pub fn clocks_ms(&self) -> Option<u64> {
         self.clocks_ms
     }
@@ -267,43 +269,43 @@ impl Machine {
         let payload = entry.payload.clone();
         let effects = match Kind::from_number(entry.kind) {
             Some(Kind::Command) => {
-                let place = LogPosition {
+                let position = LogPosition {
                     index: entry.index,
                     chain: &entry.chain,
                     now_ms,
                 };
-                let (mut outcome, effects) = self.command(records, place, payload)?;
+                let (mut outcome, effects) = self.command(records, position, payload)?;
                 if !outcome.repeated {
                     outcome.index = entry.index;
                 }
                 return Ok(Applied { outcome, effects });
             }
-            Some(Kind::BootKeys) => self.decoded(payload, |m, msg| m.boot_keys(records, entry.index, &msg))?,
-            Some(Kind::Ticks) => self.decoded(payload, |m, msg| m.ticks(records, &msg))?,
-            Some(Kind::FragmentOk) => self.decoded(payload, |m, msg| m.fragment_ok(records, now_ms, &msg))?,
-            Some(Kind::Complaint) => self.decoded(payload, |m, msg| m.complaint(records, &msg))?,
-            Some(Kind::FeatureLevel) => self.decoded(payload, |m, msg| m.feature_level(records, &msg))?,
+            Some(Kind::BootKeys) => self.decode_and_apply(payload, |m, msg| m.boot_keys(records, entry.index, &msg))?,
+            Some(Kind::Ticks) => self.decode_and_apply(payload, |m, msg| m.ticks(records, &msg))?,
+            Some(Kind::FragmentOk) => self.decode_and_apply(payload, |m, msg| m.fragment_ok(records, now_ms, &msg))?,
+            Some(Kind::Complaint) => self.decode_and_apply(payload, |m, msg| m.complaint(records, &msg))?,
+            Some(Kind::FeatureLevel) => self.decode_and_apply(payload, |m, msg| m.feature_level(records, &msg))?,
             Some(Kind::SnapshotMark) => vec![Effect::SnapshotMark],
-            Some(Kind::AuditAnchor) => self.decoded(payload, |m, msg| m.audit_anchor(records, entry.index, &msg))?,
-            Some(Kind::IssuerKeys) => self.decoded(payload, |m, msg| m.issuer_keys(records, &msg))?,
+            Some(Kind::AuditAnchor) => self.decode_and_apply(payload, |m, msg| m.audit_anchor(records, entry.index, &msg))?,
+            Some(Kind::IssuerKeys) => self.decode_and_apply(payload, |m, msg| m.issuer_keys(records, &msg))?,
             Some(Kind::Successor) => {
                 let Ok(step) = v1::RosterStep::decode(payload) else {
                     return Ok(Applied::default());
                 };
-                let applied = match self.succeed(records, entry.index, step)? {
+                let applied = match self.propose_successor(records, entry.index, step)? {
                     Ok(effects) => Applied {
                         effects,
                         ..Applied::default()
                     },
-                    Err(refused) => Applied {
-                        outcome: refused.outcome(),
+                    Err(refusal) => Applied {
+                        outcome: refusal.outcome(),
                         ..Applied::default()
                     },
                 };
                 return Ok(applied);
             }
             Some(Kind::SuccessorSigned) => {
-                self.decoded(payload, |m, msg| m.successor_signed(records, entry.index, &msg))?
+                self.decode_and_apply(payload, |m, msg| m.successor_signed(records, entry.index, &msg))?
             }
             None => Vec::new(),
         };
@@ -313,8 +315,8 @@ impl Machine {
         })
     }
 
-    /// An entry that does not decode is a no-op.
-    fn decoded<M: Message + Default>(
+    /// Decodes the payload and passes it to `apply`. An entry that does not decode is a no-op.
+    fn decode_and_apply<M: Message + Default>(
         &mut self,
         payload: Bytes,
         apply: impl FnOnce(&mut Self, M) -> Result<Vec<Effect>, Fault>,
@@ -336,13 +338,13 @@ impl Machine {
             return Ok(Vec::new());
         };
         let current = self.boots.get(&node);
-        let old = current.is_some_and(|current| current.counter >= view.counter);
+        let is_stale = current.is_some_and(|current| current.counter >= view.counter);
         #[cfg(feature = "sabotage")]
-        let old = old && !symbolon_sabotage::Bug::BootCounterIgnored.on();
+        let is_stale = is_stale && !symbolon_sabotage::Bug::BootCounterIgnored.on();
         let lost = self.lost.contains(&node);
         #[cfg(feature = "sabotage")]
         let lost = lost && !symbolon_sabotage::Bug::LostNodeBoots.on();
-        if old || lost {
+        if is_stale || lost {
             return Ok(Vec::new());
         }
         let counter = view.counter;
@@ -372,41 +374,41 @@ impl Machine {
             #[cfg(feature = "sabotage")]
             let signed = signed || symbolon_sabotage::Bug::TickUnsigned.on();
             if signed {
-                clock.take(tick);
+                clock.mark_used(tick);
                 // Keyed by node: two readings of one node come from one clock.
-                let of = u64::from(tick.node);
+                let clock_id = u64::from(tick.node);
                 #[cfg(feature = "sabotage")]
-                let of = if symbolon_sabotage::Bug::ReadingsCountAlone.on() {
+                let clock_id = if symbolon_sabotage::Bug::ReadingsCountAlone.on() {
                     tick.sequence
                 } else {
-                    of
+                    clock_id
                 };
-                readings.insert(of, tick.clone());
+                readings.insert(clock_id, tick.clone());
             }
         }
-        let present = self.roster.nodes.len() - self.lost.len();
-        let needed = ClockQuorum {
+        let remaining_nodes = self.roster.nodes.len() - self.lost.len();
+        let quorum = ClockQuorum {
             threshold: self.roster.threshold.into(),
-            all: (self.level >= levels::SLOW_LEAPS).then_some(present),
+            all: (self.level >= levels::SLOW_LEAPS).then_some(remaining_nodes),
         };
         let mut readings: Vec<v1::Tick> = readings.into_values().collect();
         readings.sort_unstable_by_key(|tick| tick.time_ms);
-        clock.advance(needed, &readings);
-        self.clocks_ms = shown_together(needed.threshold, &readings).or(self.clocks_ms);
+        clock.advance(quorum, &readings);
+        self.clocks_ms = agreed_clock_time(quorum.threshold, &readings).or(self.clocks_ms);
         clock.write(records);
-        self.drop_due(records, clock.log_time_ms())?;
+        self.drop_expired(records, clock.log_time_ms())?;
         Ok(Vec::new())
     }
 
     /// Drops expired records: idempotency records, and sessions with nothing pending.
-    fn drop_due(&mut self, records: &mut dyn Records, now_ms: u64) -> Result<(), Fault> {
+    fn drop_expired(&mut self, records: &mut dyn Records, now_ms: u64) -> Result<(), Fault> {
         let mut dropped = 0;
-        while dropped < DUE_PER_TICK_MAX {
-            // Start after the last dropped key: a disk steps over each deleted record until it merges its files, which
-            // after minutes of writes takes longer than everything else. Pages are short because most ticks find
-            // nothing expired.
-            let page = records.scan(&[keys::DUE], self.swept.as_deref(), DUE_PAGE)?;
-            let full = page.len() == DUE_PAGE;
+        while dropped < EXPIRED_PER_TICK_MAX {
+            // Start after the last dropped key: the storage engine has to skip each deleted record until it compacts
+            // its files, which after minutes of writes takes longer than everything else. Pages are short because most
+            // ticks find nothing expired.
+            let page = records.scan(&[keys::DUE], self.expired_up_to.as_deref(), EXPIRY_PAGE_SIZE)?;
+            let full = page.len() == EXPIRY_PAGE_SIZE;
             for (due, _) in page {
                 let (time, record) = keys::split_due(&due).ok_or(Fault::Corrupt { kind: keys::DUE })?;
                 if time > now_ms {
@@ -414,7 +416,7 @@ impl Machine {
                 }
                 drop_record(records, now_ms, record)?;
                 records.delete(due.clone());
-                self.swept = Some(due);
+                self.expired_up_to = Some(due);
                 dropped += 1;
             }
             if !full {
@@ -428,31 +430,31 @@ impl Machine {
     fn feature_level(&mut self, records: &mut dyn Records, message: &v1::FeatureLevel) -> Result<Vec<Effect>, Fault> {
         let level = message.level;
         let supported = |node: u16| self.boots.get(&node).is_some_and(|boot| boot.feature_level >= level);
-        let mut present = self
+        let mut remaining_nodes = self
             .roster
             .indices()
             .into_iter()
             .filter(|node| !self.lost.contains(node));
-        let all = present.all(supported);
+        let all_support = remaining_nodes.all(supported);
         #[cfg(feature = "sabotage")]
-        let all = all
+        let all_support = all_support
             || symbolon_sabotage::Bug::LevelTooEarly.on()
             || symbolon_sabotage::Bug::LevelByMajority.on() && {
                 let supporting = self.roster.nodes.iter().filter(|node| supported(node.index));
                 supporting.count() >= usize::from(self.roster.threshold)
             };
-        if !all || level <= query::feature_level(records)? {
+        if !all_support || level <= query::feature_level(records)? {
             return Ok(Vec::new());
         }
-        self.level = known(level)?;
+        self.level = check_level_supported(level)?;
         store(records, keys::level(), &Level { level });
         Ok(vec![Effect::FeatureLevel { level }])
     }
 }
 
-/// The level in force, if this build knows it. A build that does not would apply later entries differently from all
-/// others.
-fn known(in_force: u32) -> Result<u32, Fault> {
+/// Returns the cluster's level if this build supports it. A build that does not would apply later entries differently
+/// from all other nodes.
+fn check_level_supported(in_force: u32) -> Result<u32, Fault> {
     let known = levels::known();
     if in_force > known {
         return Err(Fault::NewerLevel { in_force, known });
@@ -465,9 +467,9 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
         Some((&keys::DONE, rest)) => {
             let id = rest.get(..16).and_then(|id| PrincipalId::parse(id).ok());
             let key = keys::principal_use(id.ok_or(Fault::Corrupt { kind: keys::DUE })?);
-            let mut uses: PrincipalUse = load(records, &key)?.unwrap_or_default();
-            uses.live_commands = uses.live_commands.saturating_sub(1);
-            store(records, key, &uses);
+            let mut usage: PrincipalUse = load(records, &key)?.unwrap_or_default();
+            usage.live_commands = usage.live_commands.saturating_sub(1);
+            store(records, key, &usage);
             records.delete(record.to_vec());
             Ok(())
         }
@@ -479,7 +481,7 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
     }
 }
 
-/// The node and keys of a boot statement, if both its identity key and its signing key signed it.
+/// Verifies a boot statement. Returns the node and its keys if both its identity key and its signing key have signed.
 pub fn check_boot(roster: &Roster, provider: &dyn Provider, statement: &v1::BootKeys) -> Option<(u16, BootView)> {
     let node = u16::try_from(statement.node).ok()?;
     let member = roster.node(node)?;

@@ -1,5 +1,5 @@
-//! A secret's unencrypted metadata, and the settings that control how it may be written. Each change names the version
-//! of the metadata that it follows, so that nobody overwrites changes that he has not seen.
+//! A secret's unencrypted metadata, and the settings that control how it may be written. Each change states the
+//! metadata version that it is based on, so that nobody overwrites changes that they have not seen.
 
 use crate::access::Subject;
 use crate::commands::{LogPosition, Refusal, Success};
@@ -7,8 +7,8 @@ use crate::keys;
 use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{MetadataRecord, MetadataText, SecretRecord};
-use crate::secrets::{changed, check_tenant, permitted};
-use crate::versions_kept::{destroy_excess, excess, kept};
+use crate::secrets::{change_effect, check_tenant, check_permission};
+use crate::versions_kept::{destroy_excess, excess, versions_to_keep};
 use crate::view::{Fault, Records, store};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use symbolon_wire::{Code, v1};
 pub(crate) fn set(
     machine: &Machine,
     records: &mut dyn Records,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     change: &v1::SetMetadata,
 ) -> Result<Result<Success, Refusal>, Fault> {
@@ -30,7 +30,7 @@ pub(crate) fn set(
         Ok(path) => path,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    if let Err(refusal) = permitted(machine, place, author, Action::WriteMetadata, &path, None) {
+    if let Err(refusal) = check_permission(machine, position, author, Action::WriteMetadata, &path, None) {
         return Ok(Err(refusal));
     }
     let Some((id, mut secret)) = query::secret_at(records, author.tenant, &path)? else {
@@ -41,15 +41,15 @@ pub(crate) fn set(
     };
     let current = query::metadata(records, id)?;
     if change.secret != id.bytes().as_slice() || change.previous != current.version {
-        let what = format!(
+        let message = format!(
             "the metadata of {path} is at version {}; this change follows version {}",
             current.version, change.previous
         );
         return Ok(Err(
-            Refusal::new(Code::Conflict, what).next(format!("symbolon metadata get {path}, then change it again"))
+            Refusal::new(Code::Conflict, message).next(format!("symbolon metadata get {path}, then change it again"))
         ));
     }
-    let entries = match merged(current.entries, change) {
+    let entries = match merge_entries(current.entries, change) {
         Ok(entries) => entries,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -57,23 +57,23 @@ pub(crate) fn set(
     if let Some(settings) = &change.settings {
         // Keeping fewer versions destroys the others, now and later, so it needs the same permission.
         let destroys = keeps_fewer(&secret, settings, machine.level);
-        if let Err(refusal) = if_needed(destroys, || {
-            permitted(machine, place, author, Action::Destroy, &path, None)
+        if let Err(refusal) = check_if(destroys, || {
+            check_permission(machine, position, author, Action::Destroy, &path, None)
         }) {
             return Ok(Err(refusal));
         }
         secret.max_versions = settings.max_versions;
         secret.cas_required = settings.cas_required;
         let excess = 0..=excess(&secret, machine.level);
-        effects.extend(destroy_excess(records, place.now_ms, &mut secret, id, excess)?);
+        effects.extend(destroy_excess(records, position.now_ms, &mut secret, id, excess)?);
         store(records, keys::secret(author.tenant, id), &secret);
     }
     let version = current.version + 1;
-    effects.push(changed(place, &path, ChangeKind::Metadata, vec![version], &effects));
+    effects.push(change_effect(position, &path, ChangeKind::Metadata, vec![version], &effects));
     let record = MetadataRecord {
         version,
         entries,
-        changed_ms: place.now_ms,
+        changed_ms: position.now_ms,
         author: Bytes::copy_from_slice(author.id.bytes()),
     };
     store(records, keys::metadata(id), &record);
@@ -84,23 +84,23 @@ pub(crate) fn set(
     }))
 }
 
-fn if_needed(needed: bool, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn check_if(needed: bool, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
     if needed { check() } else { Ok(()) }
 }
 
-/// Whether fewer versions are kept than before.
+/// Returns whether the new settings keep fewer versions than the current ones.
 fn keeps_fewer(secret: &SecretRecord, settings: &v1::SecretSettings, level: u32) -> bool {
-    let kept = |max_versions: u64| match kept(max_versions, level) {
+    let limit = |max_versions: u64| match versions_to_keep(max_versions, level) {
         0 => VERSIONS_MAX,
-        kept => kept,
+        count => count,
     };
-    kept(settings.max_versions) < kept(secret.max_versions)
+    limit(settings.max_versions) < limit(secret.max_versions)
 }
 
 fn check_form(author: &Subject, change: &v1::SetMetadata) -> Result<Path, Refusal> {
     let path = Path::parse(&change.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
     check_tenant(author, &change.tenant)?;
-    let malformed = |what: String| Refusal::new(Code::Malformed, what);
+    let malformed = |message: String| Refusal::new(Code::Malformed, message);
     if change.set.len() > METADATA_ENTRIES_MAX || change.remove.len() > METADATA_ENTRIES_MAX {
         return Err(Refusal::new(
             Code::TooLarge,
@@ -110,7 +110,7 @@ fn check_form(author: &Subject, change: &v1::SetMetadata) -> Result<Path, Refusa
     let set: Vec<&str> = change.set.iter().map(|entry| entry.key.as_str()).collect();
     let remove: Vec<&str> = change.remove.iter().map(String::as_str).collect();
     for keys in [&set, &remove] {
-        if !keys.is_sorted_by(|one, next| one < next) {
+        if !keys.is_sorted_by(|previous, next| previous < next) {
             return Err(malformed("keys of metadata ascend, and none stands twice".to_owned()));
         }
     }
@@ -145,11 +145,11 @@ fn check_key(key: &str) -> Result<(), Refusal> {
 
 fn check_text(key: &str, text: &str) -> Result<(), Refusal> {
     if text.len() > METADATA_TEXT_BYTES_MAX {
-        let what = format!(
+        let message = format!(
             "'{key}' has {} bytes; at most {METADATA_TEXT_BYTES_MAX} are allowed",
             text.len()
         );
-        return Err(Refusal::new(Code::TooLarge, what));
+        return Err(Refusal::new(Code::TooLarge, message));
     }
     if text.chars().any(char::is_control) {
         return Err(Refusal::new(
@@ -160,8 +160,8 @@ fn check_text(key: &str, text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The entries after a change, ascending by key.
-fn merged(current: Vec<MetadataText>, change: &v1::SetMetadata) -> Result<Vec<MetadataText>, Refusal> {
+/// Returns the entries after a change, sorted by key.
+fn merge_entries(current: Vec<MetadataText>, change: &v1::SetMetadata) -> Result<Vec<MetadataText>, Refusal> {
     let mut entries: BTreeMap<String, String> = BTreeMap::new();
     if !change.replace {
         entries.extend(current.into_iter().map(|entry| (entry.key, entry.text)));
@@ -171,11 +171,11 @@ fn merged(current: Vec<MetadataText>, change: &v1::SetMetadata) -> Result<Vec<Me
     }
     entries.extend(change.set.iter().map(|entry| (entry.key.clone(), entry.text.clone())));
     if entries.len() > METADATA_ENTRIES_MAX {
-        let what = format!(
+        let message = format!(
             "{} entries of metadata; at most {METADATA_ENTRIES_MAX} are allowed",
             entries.len()
         );
-        return Err(Refusal::new(Code::TooLarge, what));
+        return Err(Refusal::new(Code::TooLarge, message));
     }
     Ok(entries
         .into_iter()

@@ -10,17 +10,17 @@ use symbolon_wire::path::Path;
 /// One entry of the name index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameEntry {
-    /// Which index.
+    /// The index that the entry belongs to: secrets, folders or principals.
     pub kind: u8,
     /// The scope in which the name is unique.
     pub parent: Vec<u8>,
     /// The name.
     pub name: Vec<u8>,
-    /// What it stands for.
+    /// The id that the name refers to; empty for a folder.
     pub value: Bytes,
 }
 
-/// The index entries of a record.
+/// Returns the name index entries of a record.
 pub fn names_of(key: &[u8], value: &Bytes) -> Result<Vec<NameEntry>, Fault> {
     let corrupt = |kind| Fault::Corrupt { kind };
     match key.first() {
@@ -44,7 +44,7 @@ pub fn names_of(key: &[u8], value: &Bytes) -> Result<Vec<NameEntry>, Fault> {
     }
 }
 
-/// A secret's name in its folder, and each folder's in the one above.
+/// Returns the index entries for a path: the secret in its folder, and each folder in its parent.
 fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
     let (folder, name) = path.split();
     let secret = NameEntry {
@@ -54,10 +54,10 @@ fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
         value: Bytes::copy_from_slice(id.bytes()),
     };
     let folders = path.folders().map(|folder| {
-        let (above, name) = folder.rsplit_once('/').unwrap_or(("", folder));
+        let (parent_folder, name) = folder.rsplit_once('/').unwrap_or(("", folder));
         NameEntry {
             kind: keys::NAME_FOLDER,
-            parent: keys::folder(tenant, above),
+            parent: keys::folder(tenant, parent_folder),
             name: name.as_bytes().to_vec(),
             value: Bytes::new(),
         }
@@ -66,7 +66,7 @@ fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
 }
 
 /// Adds the names of a new secret to the index.
-pub(crate) fn file(records: &mut dyn Records, tenant: TenantId, path: &Path, id: SecretId) -> Result<(), Fault> {
+pub(crate) fn index_secret(records: &mut dyn Records, tenant: TenantId, path: &Path, id: SecretId) -> Result<(), Fault> {
     for entry in path_names(tenant, path, id) {
         // Folders are shared: most exist already.
         if entry.kind == keys::NAME_SECRET || records.name_get(entry.kind, &entry.parent, &entry.name)?.is_none() {

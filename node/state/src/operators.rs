@@ -1,4 +1,4 @@
-//! Operators. The genesis roster names the first; the operators in force sign each change.
+//! Changes of operators. The genesis roster names the first operators, and the current operators sign each change.
 
 use crate::commands::Refusal;
 use crate::identity;
@@ -13,7 +13,7 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, limits::OPERATOR_CHANGES_MAX};
 
-/// All changes of operators, oldest first.
+/// Returns all changes of operators, oldest first.
 ///
 /// # Errors
 /// [`Fault`].
@@ -27,12 +27,13 @@ pub fn changes(view: &(impl View + ?Sized)) -> Result<Vec<v1::Command>, Fault> {
     changes.collect()
 }
 
-/// The operators in force, after those with whom the cluster began. Apply has checked the signatures of each change.
-pub(crate) fn current(view: &(impl View + ?Sized), first: Operators) -> Result<Operators, Fault> {
+/// Returns the current operators, by replaying all changes on top of the initial ones. The signatures of each change
+/// were verified when it was applied.
+pub(crate) fn current(view: &(impl View + ?Sized), initial: Operators) -> Result<Operators, Fault> {
     let broken = Fault::Broken {
         rule: "changes of operators follow one another",
     };
-    changes(view)?.into_iter().try_fold(first, |operators, change| {
+    changes(view)?.into_iter().try_fold(initial, |operators, change| {
         let command = ParsedCommand::from_message(change).map_err(|_| broken.clone())?;
         match &command.payload {
             Payload::SetOperators(set) => operators.after(set, command.body_hash()).map_err(|_| broken.clone()),
@@ -41,7 +42,7 @@ pub(crate) fn current(view: &(impl View + ?Sized), first: Operators) -> Result<O
     })
 }
 
-/// Replaces the operators. Signatures are checked already.
+/// Replaces the operators. The caller has already verified the signatures.
 pub(crate) fn set(
     records: &mut (impl Records + ?Sized),
     roster: &Roster,
@@ -51,15 +52,15 @@ pub(crate) fn set(
 ) -> Result<Result<Operators, Refusal>, Fault> {
     let next = match operators.after(set, command.body_hash()) {
         Ok(next) => next,
-        Err(bad @ BadChange::Outdated) => {
+        Err(error @ BadChange::Outdated) => {
             return Ok(Err(
-                Refusal::new(Code::Conflict, bad.to_string()).next("symbolon operator list, then make the change anew")
+                Refusal::new(Code::Conflict, error.to_string()).next("symbolon operator list, then make the change anew")
             ));
         }
-        Err(bad) => return Ok(Err(Refusal::new(Code::Malformed, bad.to_string()))),
+        Err(error) => return Ok(Err(Refusal::new(Code::Malformed, error.to_string()))),
     };
-    let number = records.scan(&[keys::OPERATORS], None, OPERATOR_CHANGES_MAX)?.len();
-    if number >= OPERATOR_CHANGES_MAX {
+    let change_count = records.scan(&[keys::OPERATORS], None, OPERATOR_CHANGES_MAX)?.len();
+    if change_count >= OPERATOR_CHANGES_MAX {
         return Ok(Err(Refusal::new(
             Code::TooLarge,
             format!("at most {OPERATOR_CHANGES_MAX} changes of operators"),
@@ -79,6 +80,6 @@ pub(crate) fn set(
     let record = OperatorsRecord {
         command: signed.encode_to_vec().into(),
     };
-    store(records, keys::operators(number as u64 + 1), &record);
+    store(records, keys::operators(change_count as u64 + 1), &record);
     Ok(Ok(next))
 }

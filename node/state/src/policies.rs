@@ -1,4 +1,4 @@
-//! Policy sets: replaced whole, versioned, signed by as many operators as the roster asks for.
+//! Policy sets. A set is versioned, replaced as a whole, and signed by as many operators as the roster requires.
 
 use crate::commands::Refusal;
 use crate::keys;
@@ -11,7 +11,7 @@ use symbolon_policy::{PolicySet, Source};
 use symbolon_wire::limits::{POLICY_BYTES_MAX, POLICY_SOURCES_MAX};
 use symbolon_wire::{Code, v1};
 
-/// Compiles the set that is in force.
+/// Compiles the current policy set, and returns it with its version.
 pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet>), Fault> {
     let record = query::policies(view)?;
     let sources: Vec<Source> = record
@@ -33,12 +33,12 @@ pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet
     Ok((record.version, Arc::new(set)))
 }
 
-/// Checks a set with the vocabulary of a feature level, stores it, and returns it compiled. Sources that are the same
-/// `in_force` are not checked again, because all nodes would wait for that. Where they are, as after a restart at level
-/// 1, the verdict is the same.
+/// Validates a set against the vocabulary of a feature level, stores it, and returns it compiled. Sources that are
+/// unchanged from `active` are not validated again, because all nodes would wait for that. If they are validated
+/// anyway, as after a restart at level 1, the result is the same.
 pub(crate) fn set(
     records: &mut (impl Records + ?Sized),
-    in_force: &PolicySet,
+    active: &PolicySet,
     command: &v1::SetPolicies,
     body_hash: &Hash,
     level: u32,
@@ -75,7 +75,7 @@ pub(crate) fn set(
             text: s.text.clone(),
         })
         .collect();
-    let set = match in_force.recompile(&sources, level) {
+    let set = match active.recompile(&sources, level) {
         Ok(set) => Arc::new(set),
         Err(error) => return Ok(Err(Refusal::new(Code::BadPolicy, error.recorded()))),
     };

@@ -1,6 +1,6 @@
-//! Rosters after the one with which a cluster began. Operators sign the next one, and then its nodes do. The nodes that leave
-//! are lost once t staying nodes have signed. With the last signature the roster is in force, from one log index on and for all
-//! nodes alike.
+//! Rosters after genesis. Operators sign the next roster, and then its nodes do. The nodes that leave are declared lost
+//! once t staying nodes have signed. With the last signature the roster becomes current, at the same log index on all
+//! nodes.
 
 use crate::clock::Clock;
 use crate::commands::Refusal;
@@ -24,21 +24,21 @@ use symbolon_wire::seats::Seats;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1;
 
-/// A roster that the operators have signed, and not yet all of its nodes.
+/// A proposed next roster that the operators have signed, but not yet all of its nodes.
 #[derive(Debug, Clone)]
 pub struct Successor {
-    /// What leads to it, with the signatures so far.
+    /// The step from the current roster to this one, with the signatures collected so far.
     pub step: v1::RosterStep,
-    /// The roster.
+    /// The proposed roster.
     pub roster: Roster,
 }
 
 impl Successor {
-    /// Whether this is the signature of one of its nodes.
+    /// Returns whether `node_signature` is a valid signature of this roster by one of its nodes.
     #[must_use]
-    pub fn is_signed_by(&self, by: &v1::NodeSignature, provider: &dyn Provider) -> bool {
-        let node = u16::try_from(by.node).ok().and_then(|node| self.roster.node(node));
-        let signature = <[u8; 64]>::try_from(by.signature.as_ref());
+    pub fn is_signed_by(&self, node_signature: &v1::NodeSignature, provider: &dyn Provider) -> bool {
+        let node = u16::try_from(node_signature.node).ok().and_then(|node| self.roster.node(node));
+        let signature = <[u8; 64]>::try_from(node_signature.signature.as_ref());
         let statement = roster_signature(&self.roster.hash);
         match (node, signature) {
             (Some(node), Ok(signature)) => provider.p256(&node.identity, &statement, &signature).is_ok(),
@@ -46,38 +46,39 @@ impl Successor {
         }
     }
 
-    /// Its nodes that have not signed.
+    /// Returns the nodes of this roster that have not signed it yet.
     #[must_use]
     pub fn unsigned(&self) -> Vec<u16> {
         let signed = self.step.roster.iter().flat_map(|roster| &roster.nodes);
-        let signed: BTreeSet<u32> = signed.map(|by| by.node).collect();
+        let signed: BTreeSet<u32> = signed.map(|signature| signature.node).collect();
         let mut nodes = self.roster.indices();
         nodes.retain(|node| !signed.contains(&u32::from(*node)));
         nodes
     }
 }
 
-/// The epochs until now, and the next roster if there is one. `begun` are those that this process began with.
+/// Loads all epochs so far, and the proposed next roster if there is one. `initial_epochs` are the epochs that this
+/// process started with.
 pub(crate) fn load(
     view: &(impl View + ?Sized),
-    begun: Arc<Epochs>,
+    initial_epochs: Arc<Epochs>,
     provider: &dyn Provider,
 ) -> Result<(Arc<Epochs>, Option<Successor>), Fault> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::RosterOfTheProcess.on() {
-        return Ok((begun, None));
+        return Ok((initial_epochs, None));
     }
     let broken = Fault::Broken {
         rule: "logged rosters follow one another",
     };
-    let mut rosters = begun.rosters().clone();
-    let known = rosters.newest().version;
+    let mut rosters = initial_epochs.rosters().clone();
+    let initial_version = rosters.newest().version;
     let mut next = None;
     for (key, value) in view.scan(&[keys::ROSTER], None, ROSTERS_MAX)? {
         let version = key
             .split_last_chunk::<8>()
             .map(|(_, version)| u64::from_be_bytes(*version));
-        if version.is_none_or(|version| version <= known) {
+        if version.is_none_or(|version| version <= initial_version) {
             continue;
         }
         let step: v1::RosterStep = decode(&key, value)?;
@@ -86,15 +87,15 @@ pub(crate) fn load(
             next = Some(Successor { step, roster });
         }
     }
-    if rosters.newest().version == known {
-        return Ok((begun, next));
+    if rosters.newest().version == initial_version {
+        return Ok((initial_epochs, next));
     }
     let epochs = Epochs::of(&rosters).map_err(|_| broken)?;
     Ok((Arc::new(epochs), next))
 }
 
-/// Why a valid roster is not taken as the next one.
-fn refusal(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<String> {
+/// Returns the reason why a validly signed roster cannot be the next one, or `None` if it can.
+fn rejection_reason(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<String> {
     let newest = rosters.newest();
     let staying = next
         .nodes
@@ -111,10 +112,10 @@ fn refusal(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<Str
     if too_few {
         return Some(format!("{staying} nodes stay; {} must", newest.threshold));
     }
-    let returns = |node: &&u16| {
-        lost.contains(node) || newest.node(**node).is_none() && rosters.all().any(|one| one.node(**node).is_some())
+    let is_returning = |node: &&u16| {
+        lost.contains(node) || newest.node(**node).is_none() && rosters.all().any(|roster| roster.node(**node).is_some())
     };
-    let returning = next.indices().into_iter().find(|node| returns(&node));
+    let returning = next.indices().into_iter().find(|node| is_returning(&node));
     #[cfg(feature = "sabotage")]
     let returning = returning.filter(|_| !symbolon_sabotage::Bug::LostNodeReturns.on());
     if let Some(node) = returning {
@@ -122,15 +123,15 @@ fn refusal(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<Str
     }
     let mut seats = Seats::of(rosters);
     seats.follow(newest, next);
-    let mut held: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
+    let mut seats_by_region: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
     for node in rosters.all().chain([next]).flat_map(|roster| &roster.nodes) {
-        held.entry(&node.region).or_default().extend(seats.seat(node.index));
+        seats_by_region.entry(&node.region).or_default().extend(seats.seat(node.index));
     }
     let t = usize::from(newest.threshold);
-    let crowded = held.into_iter().find(|(_, seats)| seats.len() > (n - t).min(t - 1));
+    let overfull_region = seats_by_region.into_iter().find(|(_, seats)| seats.len() > (n - t).min(t - 1));
     #[cfg(feature = "sabotage")]
-    let crowded = crowded.filter(|_| !symbolon_sabotage::Bug::RegionNotCounted.on());
-    crowded.map(|(region, seats)| {
+    let overfull_region = overfull_region.filter(|_| !symbolon_sabotage::Bug::RegionNotCounted.on());
+    overfull_region.map(|(region, seats)| {
         format!(
             "region {region} would have held the fragments of {} nodes over time, and could open values with old disks",
             seats.len()
@@ -139,52 +140,52 @@ fn refusal(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<Str
 }
 
 impl Machine {
-    /// The next roster, if operators have signed one that is not in force yet.
+    /// Returns the next roster, if operators have signed one that is not current yet.
     pub fn successor(&self) -> Option<&Successor> {
         self.successor.as_ref()
     }
 
-    /// Takes the next roster, which the operators have signed.
-    pub(crate) fn succeed(
+    /// Accepts a roster that the operators have signed as the proposed next one.
+    pub(crate) fn propose_successor(
         &mut self,
         records: &mut dyn Records,
         log_index: u64,
         mut step: v1::RosterStep,
     ) -> Result<Result<Vec<Effect>, Refusal>, Fault> {
-        let refused = |why: String| Ok(Err(Refusal::new(Code::Conflict, why).next("symbolon status")));
+        let conflict = |reason: String| Ok(Err(Refusal::new(Code::Conflict, reason).next("symbolon status")));
         if self.level < levels::SUCCESSION {
-            let told = "the cluster's feature level does not allow other nodes yet";
-            return Ok(Err(Refusal::new(Code::UnknownVersion, told).next("upgrade all nodes")));
+            let message = "the cluster's feature level does not allow other nodes yet";
+            return Ok(Err(Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes")));
         }
         if let Some(roster) = &mut step.roster {
             // Each node signs through the log, after it has applied this entry.
             roster.nodes.clear();
         }
         let rosters = self.epochs.rosters();
-        let same = |known: &Roster| {
+        let is_same_roster = |known: &Roster| {
             let body = step.roster.as_ref().map(|roster| &roster.body);
             body.is_some_and(|body| roster_hash(body) == known.hash)
         };
-        if same(rosters.newest()) || self.successor.as_ref().is_some_and(|waiting| same(&waiting.roster)) {
-            // Its sender did not hear that it was taken.
+        if is_same_roster(rosters.newest()) || self.successor.as_ref().is_some_and(|waiting| is_same_roster(&waiting.roster)) {
+            // This is a retry: the sender did not learn that the roster was accepted.
             return Ok(Ok(Vec::new()));
         }
         let next = match rosters.successor(&step, self.provider.as_ref()) {
             Ok(next) => next,
-            Err(bad) => return refused(bad.to_string()),
+            Err(error) => return conflict(error.to_string()),
         };
         if next.operators != self.operators.list {
-            return refused("it does not name the operators in force".to_owned());
+            return conflict("it does not name the operators in force".to_owned());
         }
         let outdated = |waiting: &Successor| next.created_ms <= waiting.roster.created_ms;
         let outdated = self.successor.as_ref().is_some_and(outdated);
         #[cfg(feature = "sabotage")]
         let outdated = outdated && !symbolon_sabotage::Bug::EarlierRosterTaken.on();
         if outdated {
-            return refused("a later roster waits for its nodes already".to_owned());
+            return conflict("a later roster waits for its nodes already".to_owned());
         }
-        if let Some(why) = refusal(rosters, &self.lost, &next) {
-            return refused(why);
+        if let Some(reason) = rejection_reason(rosters, &self.lost, &next) {
+            return conflict(reason);
         }
         store(records, keys::roster(next.version), &step);
         self.successor = Some(Successor { step, roster: next });
@@ -220,34 +221,34 @@ impl Machine {
         leaving.into_iter().map(|node| Effect::Lost { node }).collect()
     }
 
-    /// Takes a node's signature of the next roster. The last one puts it in force.
+    /// Records a node's signature of the next roster. The last signature makes that roster current.
     pub(crate) fn successor_signed(
         &mut self,
         records: &mut dyn Records,
         log_index: u64,
         signed: &v1::SuccessorSigned,
     ) -> Result<Vec<Effect>, Fault> {
-        let (Some(next), Some(by)) = (&mut self.successor, &signed.signature) else {
+        let (Some(next), Some(node_signature)) = (&mut self.successor, &signed.signature) else {
             return Ok(Vec::new());
         };
-        let waits = next.unsigned().iter().any(|node| u32::from(*node) == by.node);
-        let valid = next.is_signed_by(by, self.provider.as_ref());
+        let is_awaited = next.unsigned().iter().any(|node| u32::from(*node) == node_signature.node);
+        let valid = next.is_signed_by(node_signature, self.provider.as_ref());
         #[cfg(feature = "sabotage")]
         let valid = valid || symbolon_sabotage::Bug::RosterUnsigned.on();
         // A node that was lost after it signed would leave too few fragments. Operators must sign another roster.
         let names_lost_node = self.lost.iter().any(|node| next.roster.node(*node).is_some());
         let is_outdated = self.level >= levels::SAFE_REPLACEMENT && names_lost_node;
-        if signed.version != next.roster.version || !waits || !valid || is_outdated {
+        if signed.version != next.roster.version || !is_awaited || !valid || is_outdated {
             return Ok(Vec::new());
         }
         if let Some(roster) = &mut next.step.roster {
-            roster.nodes.push(by.clone());
-            roster.nodes.sort_by_key(|by| by.node);
+            roster.nodes.push(node_signature.clone());
+            roster.nodes.sort_by_key(|node_signature| node_signature.node);
         }
         store(records, keys::roster(next.roster.version), &next.step);
-        let (step, open) = (next.step.clone(), !next.unsigned().is_empty());
+        let (step, is_incomplete) = (next.step.clone(), !next.unsigned().is_empty());
         let mut effects = self.lose_leaving_nodes(records, log_index);
-        if open {
+        if is_incomplete {
             effects.push(Effect::Successor);
             return Ok(effects);
         }
@@ -264,15 +265,15 @@ impl Machine {
         self.boots.retain(|node, _| self.roster.node(*node).is_some());
         self.lost = lost::load(records, &self.roster)?;
         let mut clock = Clock::read(records)?;
-        clock.count_nodes_of(&self.roster);
+        clock.switch_to_roster(&self.roster);
         clock.write(records);
-        issuers::forget_others(records, &self.roster)?;
+        issuers::drop_reports_of_former_nodes(records, &self.roster)?;
         effects.push(Effect::Succeeded);
         Ok(effects)
     }
 }
 
-/// All steps from the first roster to the newest, and to the next one if there is one.
+/// Returns all steps from the first roster to the newest, and to the next one if there is one.
 ///
 /// # Errors
 /// [`Fault`].

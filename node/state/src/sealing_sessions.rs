@@ -12,11 +12,11 @@ use symbolon_wire::limits::{SESSION_DEALINGS_MAX, SESSION_MS_MAX};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
-/// Opens a sealing session; returns its id, computed here and never taken from the command.
+/// Opens a sealing session and returns its id, which is computed here and never taken from the command.
 pub(crate) fn open_session(
     roster: &Roster,
     records: &mut (impl Records + ?Sized),
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     dealer: &Subject,
     open: &v1::OpenSession,
 ) -> Result<Result<Hash, Refusal>, Fault> {
@@ -29,11 +29,11 @@ pub(crate) fn open_session(
         .filter_map(|ciphertext| ciphertext.as_ref().try_into().ok())
         .collect();
     if ciphertexts.len() != roster.nodes.len() || open.ciphertexts.len() != roster.nodes.len() {
-        let what = format!(
+        let message = format!(
             "a session holds {} ciphertexts of {SEALING_CIPHERTEXT_BYTES} bytes",
             roster.nodes.len()
         );
-        return Ok(Err(Refusal::new(Code::BadSession, what)));
+        return Ok(Err(Refusal::new(Code::BadSession, message)));
     }
     let scope = SessionScope {
         cluster: roster.cluster.0,
@@ -50,7 +50,7 @@ pub(crate) fn open_session(
         dealer: Bytes::copy_from_slice(dealer.id.bytes()),
         epoch: roster.version,
         ciphertexts: open.ciphertexts.clone(),
-        expires_ms: place.now_ms.saturating_add(SESSION_MS_MAX),
+        expires_ms: position.now_ms.saturating_add(SESSION_MS_MAX),
     };
     store(records, key.clone(), &record);
     store(records, keys::session_use(&id), &SessionUse::default());
@@ -69,51 +69,52 @@ pub(crate) fn epoch_changed(roster: &Roster) -> Refusal {
 /// Counts one more dealing under a session, if the session allows it.
 pub(crate) fn use_session(
     records: &mut (impl Records + ?Sized),
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     dealer: &Subject,
     epoch: u64,
     id: &Hash,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let bad = |what: &str| {
+    let reject = |message: &str| {
         Ok(Err(
-            Refusal::new(Code::BadSession, what).next("open a new sealing session and write anew")
+            Refusal::new(Code::BadSession, message).next("open a new sealing session and write anew")
         ))
     };
     let Some(session) = load::<SessionRecord>(records, &keys::session(id))? else {
-        return bad("the sealing session is unknown");
+        return reject("the sealing session is unknown");
     };
-    let other = session.dealer != dealer.id.bytes().as_slice();
+    let is_other_dealer = session.dealer != dealer.id.bytes().as_slice();
     #[cfg(feature = "sabotage")]
-    let other = other && !symbolon_sabotage::Bug::SessionOfAnotherDealer.on();
-    if other {
-        return bad("the sealing session is another dealer's");
+    let is_other_dealer = is_other_dealer && !symbolon_sabotage::Bug::SessionOfAnotherDealer.on();
+    if is_other_dealer {
+        return reject("the sealing session is another dealer's");
     }
     if session.epoch != epoch {
-        return bad("the sealing session is of another epoch");
+        return reject("the sealing session is of another epoch");
     }
-    if session.expires_ms <= place.now_ms {
-        return bad("the sealing session has expired");
+    if session.expires_ms <= position.now_ms {
+        return reject("the sealing session has expired");
     }
-    let mut uses: SessionUse = load(records, &keys::session_use(id))?.unwrap_or_default();
-    if uses.dealings >= SESSION_DEALINGS_MAX {
-        return bad("the sealing session is used up");
+    let mut usage: SessionUse = load(records, &keys::session_use(id))?.unwrap_or_default();
+    if usage.dealings >= SESSION_DEALINGS_MAX {
+        return reject("the sealing session is used up");
     }
-    uses.dealings += 1;
-    uses.pending += 1;
-    store(records, keys::session_use(id), &uses);
+    usage.dealings += 1;
+    usage.pending += 1;
+    store(records, keys::session_use(id), &usage);
     Ok(Ok(()))
 }
 
-/// Counts one pending dealing less; drops the session if it allows no more dealings and none is pending.
+/// Decrements a session's count of pending dealings. Drops the session if it allows no more dealings and none is
+/// pending.
 pub(crate) fn settle_session(records: &mut (impl Records + ?Sized), now_ms: u64, id: &[u8]) -> Result<(), Fault> {
     let id = Hash::try_from(id).map_err(|_| Fault::Broken {
         rule: "a dealing has a session",
     })?;
-    let Some(mut uses) = load::<SessionUse>(records, &keys::session_use(&id))? else {
+    let Some(mut usage) = load::<SessionUse>(records, &keys::session_use(&id))? else {
         return Ok(());
     };
-    uses.pending = uses.pending.saturating_sub(1);
-    store(records, keys::session_use(&id), &uses);
+    usage.pending = usage.pending.saturating_sub(1);
+    store(records, keys::session_use(&id), &usage);
     drop_session(records, now_ms, &id)
 }
 
@@ -123,9 +124,9 @@ pub(crate) fn drop_session(records: &mut (impl Records + ?Sized), now_ms: u64, i
     let Some(session) = load::<SessionRecord>(records, &key)? else {
         return Ok(());
     };
-    let uses: SessionUse = load(records, &keys::session_use(id))?.unwrap_or_default();
-    let over = session.expires_ms <= now_ms || uses.dealings >= SESSION_DEALINGS_MAX;
-    if over && uses.pending == 0 {
+    let usage: SessionUse = load(records, &keys::session_use(id))?.unwrap_or_default();
+    let is_finished = session.expires_ms <= now_ms || usage.dealings >= SESSION_DEALINGS_MAX;
+    if is_finished && usage.pending == 0 {
         records.delete(keys::due(session.expires_ms, &key));
         records.delete(key);
         records.delete(keys::session_use(id));

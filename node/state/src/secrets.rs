@@ -1,4 +1,4 @@
-//! Secrets: `put` as docs/specs/fragment.md specifies it.
+//! Writes of secrets: `put`, as specified in docs/specs/fragment.md.
 
 use crate::access::{Access, Subject};
 use crate::commands::{LogPosition, Refusal, Success};
@@ -38,7 +38,7 @@ struct Digests {
 pub(crate) fn put(
     machine: &Machine,
     records: &mut dyn Records,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     command: &ParsedCommand,
     author: &Subject,
     put: &v1::PutSecret,
@@ -47,58 +47,58 @@ pub(crate) fn put(
         Ok(checked) => checked,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    if let Err(refusal) = permitted(machine, place, author, Action::Write, &path, Some(put.cas)) {
+    if let Err(refusal) = check_permission(machine, position, author, Action::Write, &path, Some(put.cas)) {
         return Ok(Err(refusal));
     }
-    let mut secret = match find_or_new(machine, records, author, &path, id, put)? {
+    let mut secret = match find_or_create_secret(machine, records, author, &path, id, put)? {
         Ok(secret) => secret,
         Err(refusal) => return Ok(Err(refusal)),
     };
     if secret.cas_required && !put.cas {
-        let what = format!("{path} takes only writes that state the version they follow");
+        let message = format!("{path} takes only writes that state the version they follow");
         return Ok(Err(
-            Refusal::new(Code::CasRequired, what).next(format!("symbolon put {path} --cas {}", secret.latest))
+            Refusal::new(Code::CasRequired, message).next(format!("symbolon put {path} --cas {}", secret.latest))
         ));
     }
     let digests = match check_dealing(machine, command, author, put, id) {
         Ok(digests) => digests,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    let session = match check_session(machine, records, place, author, put)? {
+    let session = match check_session(machine, records, position, author, put)? {
         Ok(session) => session,
         Err(refusal) => return Ok(Err(refusal)),
     };
 
     if secret.latest == 0 {
-        names::file(records, author.tenant, &path, id)?;
+        names::index_secret(records, author.tenant, &path, id)?;
     }
     secret.latest = put.version;
     secret.visible += 1;
     let mut effects = vec![Effect::Dealt {
-        index: place.index,
+        index: position.index,
         secret: id,
         version: put.version,
     }];
     if secret.oldest == 0 {
         secret.oldest = put.version;
     } else if put.version - secret.oldest >= VERSIONS_MAX {
-        effects.extend(drop_oldest(records, place.now_ms, &mut secret, id)?);
+        effects.extend(drop_oldest(records, position.now_ms, &mut secret, id)?);
     }
     // Only the newest excess version is left: earlier writes, or the change of settings, destroyed the others.
-    let newest = excess(&secret, machine.level);
-    effects.extend(destroy_excess(records, place.now_ms, &mut secret, id, newest..=newest)?);
-    effects.push(changed(place, &path, ChangeKind::Put, vec![put.version], &effects));
+    let newest_excess = excess(&secret, machine.level);
+    effects.extend(destroy_excess(records, position.now_ms, &mut secret, id, newest_excess..=newest_excess)?);
+    effects.push(change_effect(position, &path, ChangeKind::Put, vec![put.version], &effects));
     store(records, keys::secret(author.tenant, id), &secret);
-    write_version(records, place, author, put, command, &digests, id);
+    write_version(records, position, author, put, command, &digests, id);
     let pending = PendingDealing {
         epoch: put.epoch,
         secret: Bytes::copy_from_slice(id.bytes()),
         version: put.version,
         confirmed: 0,
         session: Bytes::copy_from_slice(&session),
-        chain: Bytes::copy_from_slice(place.chain),
+        chain: Bytes::copy_from_slice(position.chain),
     };
-    store(records, keys::pending(place.index), &pending);
+    store(records, keys::pending(position.index), &pending);
     Ok(Ok(Success {
         version: put.version,
         record_hash: Bytes::copy_from_slice(&digests.record),
@@ -106,9 +106,10 @@ pub(crate) fn put(
     }))
 }
 
-/// The change to report to watchers. `effects` are those of the same entry; they name the versions that it destroyed.
-pub(crate) fn changed(
-    place: LogPosition<'_>,
+/// Returns the effect that reports a change to watchers. `effects` are those of the same entry; they name the versions
+/// that it destroyed.
+pub(crate) fn change_effect(
+    position: LogPosition<'_>,
     path: &Path,
     kind: ChangeKind,
     versions: Vec<u64>,
@@ -119,7 +120,7 @@ pub(crate) fn changed(
         _ => None,
     });
     Effect::Changed(v1::Change {
-        log_index: place.index,
+        log_index: position.index,
         path: path.as_str().to_owned(),
         kind: kind.number(),
         versions,
@@ -129,7 +130,7 @@ pub(crate) fn changed(
 
 fn write_version(
     records: &mut dyn Records,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     put: &v1::PutSecret,
     command: &ParsedCommand,
@@ -153,8 +154,8 @@ fn write_version(
         z: put.z.clone(),
         session: put.session.clone(),
         sealed: put.sealed.clone(),
-        log_index: place.index,
-        chain: Bytes::copy_from_slice(place.chain),
+        log_index: position.index,
+        chain: Bytes::copy_from_slice(position.chain),
         sctx: Bytes::copy_from_slice(&digests.sctx),
         dd: Bytes::copy_from_slice(&digests.dd),
         record_hash: Bytes::copy_from_slice(&digests.record),
@@ -162,11 +163,11 @@ fn write_version(
     };
     store(records, keys::version(id, put.version), &record);
     let state = VersionState {
-        created_ms: place.now_ms,
-        expires_ms: if put.ttl_ms == 0 { 0 } else { place.now_ms + put.ttl_ms },
+        created_ms: position.now_ms,
+        expires_ms: if put.ttl_ms == 0 { 0 } else { position.now_ms + put.ttl_ms },
         author: record.author,
         ciphertext_bytes: u32::try_from(put.ciphertext.len()).unwrap_or(u32::MAX),
-        log_index: place.index,
+        log_index: position.index,
         ..VersionState::default()
     };
     store(records, keys::version_state(id, put.version), &state);
@@ -183,11 +184,11 @@ fn check_form(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Resul
     let id = SecretId::parse(&put.secret).map_err(|e| Refusal::new(Code::Malformed, e.to_string()))?;
     check_tenant(author, &put.tenant)?;
     let roster = &machine.roster;
-    let same = put.epoch == roster.version
+    let is_current_epoch = put.epoch == roster.version
         && put.roster_hash == roster.hash.as_slice()
         && put.n == u32::from(roster.n())
         && put.t == u32::from(roster.threshold);
-    if !same {
+    if !is_current_epoch {
         return Err(epoch_changed(roster));
     }
     if put.ttl_ms > TTL_MS_MAX {
@@ -199,7 +200,7 @@ fn check_form(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Resul
     Ok((path, id))
 }
 
-/// Refuses a tenant other than the author's as if it did not exist.
+/// Rejects any tenant other than the author's as if it did not exist.
 pub(crate) fn check_tenant(author: &Subject, tenant: &[u8]) -> Result<(), Refusal> {
     match TenantId::parse(tenant) {
         Ok(tenant) if tenant == author.tenant => Ok(()),
@@ -209,7 +210,7 @@ pub(crate) fn check_tenant(author: &Subject, tenant: &[u8]) -> Result<(), Refusa
 
 fn decide(
     machine: &Machine,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     (action, path): (Action, &str),
     cas: Option<bool>,
@@ -219,7 +220,7 @@ fn decide(
         action,
         path: Some(path),
         folder: false,
-        log_time_ms: place.now_ms,
+        log_time_ms: position.now_ms,
         cas: cas.filter(|_| machine.level >= levels::METADATA),
         local: None,
     };
@@ -229,11 +230,11 @@ fn decide(
     }
 }
 
-/// Returns the audit entry for a change of a secret: one that was applied with these effects, or one that a policy with
-/// `@alert` has refused with this code.
+/// Returns the audit entry for a change of a secret. There is an entry if the change was applied, with these effects,
+/// or if a policy with `@alert` denied it, with this code.
 pub(crate) fn audit_entry(
     machine: &Machine,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     command: &ParsedCommand,
     (code, effects): (u32, &[Effect]),
@@ -241,13 +242,13 @@ pub(crate) fn audit_entry(
     use v1::command_body::Payload;
     let (action, path, cas) = match &command.payload {
         Payload::Put(put) => (Action::Write, &put.path, Some(put.cas)),
-        Payload::Delete(named) => (Action::Delete, &named.path, None),
-        Payload::Undelete(named) => (Action::Undelete, &named.path, None),
-        Payload::Destroy(named) => (Action::Destroy, &named.path, None),
+        Payload::Delete(selection) => (Action::Delete, &selection.path, None),
+        Payload::Undelete(selection) => (Action::Undelete, &selection.path, None),
+        Payload::Destroy(selection) => (Action::Destroy, &selection.path, None),
         Payload::Metadata(change) => (Action::WriteMetadata, &change.path, None),
         _ => return None,
     };
-    let decide = || decide(machine, place, author, (action, path), cas);
+    let decide = || decide(machine, position, author, (action, path), cas);
     let decision = machine.policies.has_alerts().then(decide);
     let alerts = decision.iter().flat_map(|decision| decision.alerts().iter().take(4));
     let mut lines: Vec<String> = alerts.map(|text| format!("{ALERT}{text}")).collect();
@@ -265,8 +266,8 @@ pub(crate) fn audit_entry(
     }
     let signer = command.signatures.first();
     Some(Effect::Audited(Box::new(v1::AuditLeaf {
-        log_time_ms: place.now_ms,
-        state_index: place.index,
+        log_time_ms: position.now_ms,
+        state_index: position.index,
         principal: author.record.id.clone(),
         principal_name: author.record.name.clone(),
         client_key: signer.map_or_else(Bytes::new, |signer| Bytes::copy_from_slice(&signer.key)),
@@ -282,29 +283,29 @@ pub(crate) fn audit_entry(
     })))
 }
 
-/// Asks the policies. `cas`, for a write: whether its author states the version that it follows.
-pub(crate) fn permitted(
+/// Checks that the policies allow the action. For a write, `cas` says whether it is a check-and-set.
+pub(crate) fn check_permission(
     machine: &Machine,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     action: Action,
     path: &Path,
     cas: Option<bool>,
 ) -> Result<(), Refusal> {
-    let decision = decide(machine, place, author, (action, path.as_str()), cas);
+    let decision = decide(machine, position, author, (action, path.as_str()), cas);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
     let allowed = allowed || symbolon_sabotage::Bug::PolicyNotAskedAtApply.on();
     if allowed {
         return Ok(());
     }
-    let what = format!("{} may not {} {path}", author.record.name, action.name());
-    Err(Refusal::new(Code::Denied, what).because(decision.explain()))
+    let message = format!("{} may not {} {path}", author.record.name, action.name());
+    Err(Refusal::new(Code::Denied, message).because(decision.explain()))
 }
 
-/// The secret that a put writes to. The path must belong to that id, or both must be new; the version must be the next
-/// one.
-fn find_or_new(
+/// Returns the existing or new record of the secret that a put writes to. The path must belong to that id, or both must
+/// be new. The version must be the next one.
+fn find_or_create_secret(
     machine: &Machine,
     records: &mut dyn Records,
     author: &Subject,
@@ -323,7 +324,7 @@ fn find_or_new(
         .next(format!("symbolon get {path}, then write again"))))
     };
     let secret = match query::secret_at(records, author.tenant, path)? {
-        Some((found, secret)) if found == id => secret,
+        Some((existing_id, secret)) if existing_id == id => secret,
         Some((_, secret)) => return conflict(secret.latest),
         None if records.get(&keys::secret(author.tenant, id))?.is_some() => {
             return Ok(Err(Refusal::new(
@@ -338,10 +339,10 @@ fn find_or_new(
             ..SecretRecord::default()
         },
     };
-    let follows = put.previous == secret.latest && Some(put.version) == secret.latest.checked_add(1);
+    let is_next_version = put.previous == secret.latest && Some(put.version) == secret.latest.checked_add(1);
     #[cfg(feature = "sabotage")]
-    let follows = follows || symbolon_sabotage::Bug::CheckAndSetIgnored.on();
-    if !follows {
+    let is_next_version = is_next_version || symbolon_sabotage::Bug::CheckAndSetIgnored.on();
+    if !is_next_version {
         return conflict(secret.latest);
     }
     Ok(Ok(secret))
@@ -354,9 +355,9 @@ fn check_dealing(
     put: &v1::PutSecret,
     secret: SecretId,
 ) -> Result<Digests, Refusal> {
-    let bad = |error: symbolon_crypto::dealing::BadDealing| Refusal::new(Code::BadDealing, error.to_string());
+    let to_refusal = |error: symbolon_crypto::dealing::BadDealing| Refusal::new(Code::BadDealing, error.to_string());
     let sharing = &machine.epochs.newest().sharing;
-    parse_sealed(sharing, &put.sealed).map_err(bad)?;
+    parse_sealed(sharing, &put.sealed).map_err(to_refusal)?;
     let value = ValueContext {
         cluster: machine.roster.cluster.bytes(),
         tenant: author.tenant.bytes(),
@@ -372,7 +373,7 @@ fn check_dealing(
         commitments: &put.commitments,
         z: &put.z,
     };
-    let dealing = Dealing::parse(&value, author.id.bytes(), sharing, &unchecked).map_err(bad)?;
+    let dealing = Dealing::parse(&value, author.id.bytes(), sharing, &unchecked).map_err(to_refusal)?;
     Ok(Digests {
         sctx: *dealing.sctx(),
         dd: *dealing.dd(),
@@ -383,21 +384,21 @@ fn check_dealing(
 fn check_session(
     machine: &Machine,
     records: &mut dyn Records,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     put: &v1::PutSecret,
 ) -> Result<Result<Hash, Refusal>, Fault> {
-    let Ok(named) = Hash::try_from(put.session.as_ref()) else {
+    let Ok(session_id) = Hash::try_from(put.session.as_ref()) else {
         return Ok(Err(Refusal::new(Code::BadSession, "a session id has 32 bytes")));
     };
     if let Some(open) = &put.open {
-        match open_session(&machine.roster, records, place, author, open)? {
-            Ok(id) if id == named => {}
+        match open_session(&machine.roster, records, position, author, open)? {
+            Ok(id) if id == session_id => {}
             Ok(id) => {
                 // A refused command has no effect, so remove the session again.
                 let key = keys::session(&id);
                 records.delete(keys::due(
-                    place.now_ms.saturating_add(symbolon_wire::limits::SESSION_MS_MAX),
+                    position.now_ms.saturating_add(symbolon_wire::limits::SESSION_MS_MAX),
                     &key,
                 ));
                 records.delete(key);
@@ -410,5 +411,5 @@ fn check_session(
             Err(refusal) => return Ok(Err(refusal)),
         }
     }
-    Ok(use_session(records, place, author, put.epoch, &named)?.map(|()| named))
+    Ok(use_session(records, position, author, put.epoch, &session_id)?.map(|()| session_id))
 }

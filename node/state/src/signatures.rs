@@ -1,4 +1,4 @@
-//! Who must sign a command, and whether they did.
+//! Determines who must sign a command, and verifies the signatures.
 
 use crate::access::Subject;
 use crate::commands::{Refusal, Rules};
@@ -11,8 +11,8 @@ use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::command_body::Payload;
 
 impl Rules<'_> {
-    /// The author of the command, if it has enough signatures and all are valid.
-    pub(crate) fn signer(
+    /// Verifies that the command has enough signatures and that all are valid, and returns its author.
+    pub(crate) fn verify_signatures(
         self,
         view: &(impl View + ?Sized),
         now_ms: u64,
@@ -46,30 +46,30 @@ impl Rules<'_> {
             ));
         }
         if needed > 0 {
-            self.operators(view, now_ms, command, needed)
+            self.verify_operator_signatures(view, now_ms, command, needed)
         } else {
-            self.author(view, now_ms, command)
+            self.verify_author_signature(view, now_ms, command)
         }
     }
 
-    /// Checks the one signature, which must be by a key of the principal that the body names.
-    fn author(
+    /// Verifies the command's only signature, which must be by a key of the principal that the body names.
+    fn verify_author_signature(
         self,
         view: &(impl View + ?Sized),
         now_ms: u64,
         command: &ParsedCommand,
     ) -> Result<Result<Subject, Refusal>, Fault> {
-        let bad = |what: &str| Ok(Err(Refusal::new(Code::BadSignature, what)));
+        let reject = |message: &str| Ok(Err(Refusal::new(Code::BadSignature, message)));
         let [signature] = command.signatures.as_slice() else {
-            return bad("this kind of command carries one signature");
+            return reject("this kind of command carries one signature");
         };
-        let joins = matches!(command.payload, Payload::Join(_));
-        let found = match joins {
-            true => identity::invited(view, &signature.key, now_ms)?,
-            false => identity::signer(view, &signature.key, now_ms)?,
+        let is_join = matches!(command.payload, Payload::Join(_));
+        let signer = match is_join {
+            true => identity::find_invited(view, &signature.key, now_ms)?,
+            false => identity::find_signer(view, &signature.key, now_ms)?,
         };
-        let Some((subject, key)) = found else {
-            return Ok(Err(match joins {
+        let Some((subject, key)) = signer else {
+            return Ok(Err(match is_join {
                 true => Refusal::new(
                     Code::UnknownKey,
                     "the invitation was used, has expired, or was withdrawn",
@@ -79,27 +79,27 @@ impl Rules<'_> {
             }));
         };
         if subject.id != command.principal {
-            return bad("the signing key belongs to another principal");
+            return reject("the signing key belongs to another principal");
         }
         let signed = signing_bytes(&command.body_bytes);
-        let wrong = self.provider.p256(&key, &signed, &signature.signature).is_err();
+        let is_invalid = self.provider.p256(&key, &signed, &signature.signature).is_err();
         #[cfg(feature = "sabotage")]
-        let wrong = wrong && !symbolon_sabotage::Bug::SignatureUnchecked.on();
-        if wrong {
-            return bad("the signature is wrong");
+        let is_invalid = is_invalid && !symbolon_sabotage::Bug::SignatureUnchecked.on();
+        if is_invalid {
+            return reject("the signature is wrong");
         }
         Ok(Ok(subject))
     }
 
     /// Checks that enough different operators signed, and that every signature is valid.
-    fn operators(
+    fn verify_operator_signatures(
         self,
         view: &(impl View + ?Sized),
         now_ms: u64,
         command: &ParsedCommand,
         needed: u32,
     ) -> Result<Result<Subject, Refusal>, Fault> {
-        let bad = |what: &str| Ok(Err(Refusal::new(Code::BadSignature, what)));
+        let reject = |message: &str| Ok(Err(Refusal::new(Code::BadSignature, message)));
         let signed = signing_bytes(&command.body_bytes);
         let mut author = None;
         let mut count = 0;
@@ -110,14 +110,14 @@ impl Rules<'_> {
                 .iter()
                 .find(|op| op.key.fingerprint() == signature.key);
             let Some(operator) = operator else {
-                return bad("a signature is by a key that is no operator's");
+                return reject("a signature is by a key that is no operator's");
             };
             if self
                 .provider
                 .p256(&operator.key, &signed, &signature.signature)
                 .is_err()
             {
-                return bad(&format!("the signature of {} is wrong", operator.name));
+                return reject(&format!("the signature of {} is wrong", operator.name));
             }
             if operator.id == command.principal {
                 author = crate::query::principal(view, operator.id, now_ms)?;
@@ -139,12 +139,12 @@ impl Rules<'_> {
         }
         match author {
             Some(author) => Ok(Ok(author)),
-            None => bad("the operator that the command names has not signed it"),
+            None => reject("the operator that the command names has not signed it"),
         }
     }
 }
 
-/// How many operators must sign. Zero: only the author signs, and the policies decide.
+/// Returns how many operators must sign. Zero means that only the author signs, and the policies decide.
 fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
     match payload {
         Payload::SetOperators(_) | Payload::GoOn(_) | Payload::LoseNode(_) => operators.needed,

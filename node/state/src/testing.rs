@@ -31,10 +31,10 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{Signer, roster_hash, roster_signature};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// The cluster's creation time, ms since 1970.
+/// The cluster's creation time, in ms since 1970.
 pub const BIRTH_MS: u64 = 1_800_000_000_000;
 
-/// Records in memory.
+/// An in-memory record store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemoryRecords {
     records: BTreeMap<Vec<u8>, Bytes>,
@@ -42,23 +42,23 @@ pub struct MemoryRecords {
 }
 
 impl MemoryRecords {
-    /// All records, ascending by key.
+    /// Returns all records, sorted by key.
     pub fn all(&self) -> impl Iterator<Item = (&Vec<u8>, &Bytes)> {
         self.records.iter()
     }
 
-    /// The same records with the name index rebuilt, as after a snapshot.
+    /// Returns a copy with the name index rebuilt, as after a snapshot.
     pub fn reindexed(&self) -> Result<Self, Fault> {
-        let mut fresh = Self {
+        let mut rebuilt = Self {
             records: self.records.clone(),
             names: BTreeMap::new(),
         };
         for (key, value) in &self.records {
             for entry in crate::names_of(key, value)? {
-                fresh.names.insert((entry.kind, entry.parent, entry.name), entry.value);
+                rebuilt.names.insert((entry.kind, entry.parent, entry.name), entry.value);
             }
         }
-        Ok(fresh)
+        Ok(rebuilt)
     }
 }
 
@@ -72,9 +72,9 @@ impl View for MemoryRecords {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let found = self.records.range::<[u8], _>((start, Bound::Unbounded));
-        let found = found.take_while(|(key, _)| key.starts_with(prefix)).take(limit);
-        Ok(found.map(|(key, value)| (key.clone(), value.clone())).collect())
+        let rows = self.records.range::<[u8], _>((start, Bound::Unbounded));
+        let rows = rows.take_while(|(key, _)| key.starts_with(prefix)).take(limit);
+        Ok(rows.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -119,9 +119,9 @@ impl Records for MemoryRecords {
 
 /// A principal that can sign commands.
 pub struct Author {
-    /// Its id.
+    /// The principal's id.
     pub id: PrincipalId,
-    /// Its key.
+    /// The principal's signing key.
     pub key: SigningKey,
     hedge: Hedge,
     session: Option<SealingSession>,
@@ -137,7 +137,7 @@ impl Author {
         }
     }
 
-    /// SHA-256 of its SubjectPublicKeyInfo.
+    /// Returns the SHA-256 hash of the key's SubjectPublicKeyInfo.
     pub fn fingerprint(&self) -> [u8; 32] {
         self.key.verifying_key().fingerprint()
     }
@@ -145,7 +145,7 @@ impl Author {
 
 /// A node's keys.
 pub struct NodeKeys {
-    /// The identity key. Real nodes keep it in the token.
+    /// The identity key. Real nodes keep it in the HSM token.
     pub identity: SigningKey,
     /// The signing key of the current boot.
     pub signing: SigningKey,
@@ -153,12 +153,12 @@ pub struct NodeKeys {
     pub checkpoint: Option<Ed25519SigningKey>,
     /// X-Wing seed of the epoch.
     pub seed: [u8; 32],
-    /// Boots so far.
+    /// The number of boots so far.
     pub boots: u64,
 }
 
 impl NodeKeys {
-    /// New keys.
+    /// Generates the keys of a new node.
     pub fn new(rng: &mut impl CryptoRng) -> Self {
         Self {
             identity: SigningKey::generate(rng),
@@ -169,7 +169,7 @@ impl NodeKeys {
         }
     }
 
-    /// The node's entry in a roster.
+    /// Returns the node's entry for a roster.
     pub fn entry(&self, index: u32, region: &str) -> v1::RosterNode {
         let sealing = SealingKeyPair::from_seed(&Secret::fill(|seed: &mut [u8; 32]| *seed = self.seed));
         v1::RosterNode {
@@ -182,27 +182,27 @@ impl NodeKeys {
     }
 }
 
-/// The cluster.
+/// A simulated cluster: its state machine and records, and the keys of all its nodes and operators.
 pub struct World {
     /// The source of all randomness.
     pub rng: ChaCha20Rng,
-    /// Its roster.
+    /// The cluster's roster.
     pub roster: Arc<Roster>,
-    /// The epoch that it begins.
+    /// The epoch that this roster begins.
     pub epochs: Arc<Epochs>,
     /// Node keys by roster position.
     pub nodes: Vec<NodeKeys>,
-    /// Its operators.
+    /// The cluster's operators.
     pub operators: Vec<Author>,
-    /// Its records.
+    /// The replicated records.
     pub records: MemoryRecords,
-    /// Its machine.
+    /// The state machine.
     pub machine: Machine,
     /// Index of the last entry.
     pub index: u64,
     /// The time at which the next command is made, ms.
     pub now_ms: u64,
-    /// How many clock readings were made.
+    /// The number of clock readings that each node has taken.
     ticks: Vec<AtomicU64>,
 }
 
@@ -216,7 +216,7 @@ fn copy(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// A step to the roster with this body, signed by these operators.
+/// Returns a step to the roster with this body, signed by these operators.
 pub fn signed_step(body: v1::RosterBody, operators: &[Author]) -> v1::RosterStep {
     let body = Bytes::from(body.encode_to_vec());
     let statement = roster_signature(&roster_hash(&body));
@@ -285,14 +285,14 @@ pub fn genesis(rng: &mut ChaCha20Rng, nodes: &[NodeKeys], operators: &[Author], 
 }
 
 impl World {
-    /// A cluster of `n` nodes with `operators` operators of whom all must sign, at the highest feature level.
+    /// Creates a cluster of `n` nodes at the highest feature level, with `operators` operators who must all sign.
     pub fn new(seed: u64, n: usize, operators: usize) -> Self {
         let mut world = Self::at_first_level(seed, n, operators);
         world.raise_level(symbolon_wire::FEATURE_LEVEL);
         world
     }
 
-    /// The same at feature level 1, where every cluster starts.
+    /// Creates a cluster like [`World::new`], but at feature level 1, where every cluster starts.
     pub fn at_first_level(seed: u64, n: usize, operators: usize) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let nodes: Vec<NodeKeys> = (0..n).map(|_| NodeKeys::new(&mut rng)).collect();
@@ -334,7 +334,7 @@ impl World {
         self.try_apply(kind, payload).expect("state is whole")
     }
 
-    /// The same for an entry that may exceed what this build knows.
+    /// Applies an entry and returns any fault, for entries that this build may not support.
     pub fn try_apply(&mut self, kind: u16, payload: Bytes) -> Result<Applied, Fault> {
         self.index += 1;
         let chain = sha256(&self.index.to_be_bytes());
@@ -347,7 +347,7 @@ impl World {
         self.machine.apply(&mut self.records, &entry)
     }
 
-    /// The signer of a node's current boot.
+    /// Returns the signer of a node's current boot.
     pub fn signer(&self, position: usize) -> Signer {
         Signer {
             cluster: self.roster.cluster,
@@ -356,7 +356,7 @@ impl World {
         }
     }
 
-    /// Boots a node: new keys, logged.
+    /// Boots a node: generates new keys and logs them.
     pub fn boot(&mut self, position: usize) -> Applied {
         let signing = SigningKey::generate(&mut self.rng);
         self.nodes[position].signing = signing;
@@ -365,7 +365,7 @@ impl World {
         self.apply(Kind::BootKeys.number(), statement.encode_to_vec().into())
     }
 
-    /// A statement for a node's current boot.
+    /// Creates a signed statement for a node's current boot.
     pub fn boot_statement(&mut self, position: usize) -> v1::BootKeys {
         let signer = self.signer(position);
         let tls = SigningKey::generate(&mut self.rng);
@@ -393,7 +393,8 @@ impl World {
         }
     }
 
-    /// The next roster, in which `joining` take the places of `leaving`. All operators have signed it, and no node.
+    /// Returns the step to the next roster, in which `joining` replace `leaving`. All operators have signed it, but no
+    /// node has.
     pub fn successor(&mut self, leaving: &[u16], joining: Vec<v1::RosterNode>) -> v1::RosterStep {
         let rosters = self.machine.epochs().rosters();
         let staying = rosters
@@ -406,7 +407,7 @@ impl World {
         signed_step(body, &self.operators)
     }
 
-    /// A node's signature of the next roster, by its identity key.
+    /// Returns a node's signature of the next roster, made with its identity key.
     pub fn successor_signed(&self, node: u16, identity: &SigningKey) -> v1::SuccessorSigned {
         let next = self.machine.successor().expect("operators signed one");
         v1::SuccessorSigned {
@@ -418,7 +419,7 @@ impl World {
         }
     }
 
-    /// A clock reading of a node.
+    /// Returns a signed clock reading of a node.
     pub fn tick(&self, position: usize, time_ms: u64) -> v1::Tick {
         let signer = self.signer(position);
         let sequence = self.ticks[position].fetch_add(1, Ordering::Relaxed) + 1;
@@ -441,20 +442,20 @@ impl World {
         self.apply(Kind::Ticks.number(), v1::Ticks { ticks }.encode_to_vec().into())
     }
 
-    /// Log time.
+    /// Returns log time.
     pub fn log_time_ms(&self) -> u64 {
         crate::Clock::read(&self.records)
             .expect("state has a clock")
             .log_time_ms()
     }
 
-    /// A command body, signed by `signers`; the first is its author.
+    /// Builds a command that is signed by `signers`, of whom the first is its author.
     pub fn command(&mut self, payload: Payload, signers: &[&Author]) -> v1::Command {
         let nonce = random(&mut self.rng);
         self.command_with(payload, signers, &nonce)
     }
 
-    /// The same with a nonce that the caller chooses.
+    /// Builds a command like [`World::command`], but with the given nonce.
     pub fn command_with(&self, payload: Payload, signers: &[&Author], nonce: &[u8; 32]) -> v1::Command {
         let author = signers.first().expect("a command has an author");
         let body = encode_body(self.roster.cluster, author.id, nonce, self.now_ms + 60_000, payload);
@@ -479,7 +480,7 @@ impl World {
         outcome
     }
 
-    /// The outcome that a node gives before logging, if the command would leave no record.
+    /// Returns the outcome that a node gives without logging the command, if it would leave no record.
     ///
     /// # Panics
     /// If the records do not read.
@@ -506,7 +507,7 @@ impl World {
         self.submit(&command)
     }
 
-    /// A registration for `author`.
+    /// Builds a registration for `author`.
     pub fn registration(&self, author: &Author, name: &str) -> v1::RegisterPrincipal {
         v1::RegisterPrincipal {
             id: copy(author.id.bytes()),
@@ -530,7 +531,7 @@ impl World {
         author
     }
 
-    /// A new author that is not registered.
+    /// Returns a new author that is not registered.
     pub fn stranger(&mut self) -> Author {
         Author::new(&mut self.rng)
     }
@@ -642,12 +643,12 @@ impl World {
         outcome
     }
 
-    /// A fresh secret id.
+    /// Returns a new random secret id.
     pub fn secret_id(&mut self) -> SecretId {
         SecretId(random(&mut self.rng))
     }
 
-    /// A node confirms the dealings at `indices`.
+    /// Makes a node confirm the dealings at `indices`.
     pub fn confirm(&mut self, position: usize, indices: &[u64]) -> Applied {
         let signer = self.signer(position);
         let chain = |index| {
@@ -666,7 +667,7 @@ impl World {
         self.apply(Kind::FragmentOk.number(), message.encode_to_vec().into())
     }
 
-    /// Whether any record of this kind is left.
+    /// Returns whether any record of this kind is left.
     pub fn has_kind(&self, kind: u8) -> bool {
         self.count(kind) > 0
     }
@@ -675,7 +676,7 @@ impl World {
         self.records.all().filter(|(key, _)| key.first() == Some(&kind)).count()
     }
 
-    /// Whether the session with this id is kept.
+    /// Returns whether the session with this id is still stored.
     pub fn keeps_session(&self, id: &[u8]) -> bool {
         let id = id.try_into().expect("32 bytes");
         self.records.get(&keys::session(&id)).expect("memory").is_some()

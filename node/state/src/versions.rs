@@ -1,4 +1,4 @@
-//! Hides, shows and destroys versions.
+//! Deletes, undeletes and destroys versions of secrets.
 
 use crate::access::Subject;
 use crate::commands::{LogPosition, Refusal, Success};
@@ -7,7 +7,7 @@ use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{PendingDealing, VersionState};
 use crate::sealing_sessions::settle_session;
-use crate::secrets::{changed, check_tenant, permitted};
+use crate::secrets::{change_effect, check_tenant, check_permission};
 use crate::view::{Fault, Records, load, store};
 use std::collections::BTreeMap;
 use symbolon_policy::Action;
@@ -17,14 +17,14 @@ use symbolon_wire::limits::DELETE_VERSIONS_MAX;
 use symbolon_wire::path::Path;
 use symbolon_wire::{Code, v1};
 
-/// What can be done to existing versions.
+/// An operation on existing versions of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VersionChange {
-    /// Hidden from readers.
+    /// Hides the versions from readers.
     Delete,
-    /// Shown again.
+    /// Makes deleted versions visible again.
     Undelete,
-    /// Gone for good.
+    /// Removes the versions permanently.
     Destroy,
 }
 
@@ -45,88 +45,88 @@ impl VersionChange {
         }
     }
 
-    /// The state of a version afterwards; `None` if nothing changes.
-    fn of(self, state: &VersionState) -> Option<VersionState> {
+    /// Returns the state of a version after this operation, or `None` if nothing changes.
+    fn apply_to(self, state: &VersionState) -> Option<VersionState> {
         let (deleted, destroyed) = match self {
             Self::Delete => (true, state.destroyed),
             Self::Undelete => (false, state.destroyed),
             Self::Destroy => (true, true),
         };
-        let changed = VersionState {
+        let new_state = VersionState {
             deleted,
             destroyed,
             ..state.clone()
         };
-        (changed != *state).then_some(changed)
+        (new_state != *state).then_some(new_state)
     }
 }
 
-/// Hides, shows or destroys versions.
+/// Deletes, undeletes or destroys versions.
 pub(crate) fn change(
     machine: &Machine,
     records: &mut dyn Records,
-    place: LogPosition<'_>,
+    position: LogPosition<'_>,
     author: &Subject,
     change: VersionChange,
-    named: &v1::SecretVersions,
+    selection: &v1::SecretVersions,
 ) -> Result<Result<Success, Refusal>, Fault> {
-    let path = match Path::parse(&named.path) {
+    let path = match Path::parse(&selection.path) {
         Ok(path) => path,
         Err(error) => return Ok(Err(Refusal::new(Code::BadPath, error.to_string()))),
     };
-    if let Err(refusal) = check_tenant(author, &named.tenant) {
+    if let Err(refusal) = check_tenant(author, &selection.tenant) {
         return Ok(Err(refusal));
     }
-    if named.versions.len() > DELETE_VERSIONS_MAX {
+    if selection.versions.len() > DELETE_VERSIONS_MAX {
         return Ok(Err(Refusal::new(
             Code::TooLarge,
             format!("at most {DELETE_VERSIONS_MAX} versions at once"),
         )));
     }
-    if let Err(refusal) = permitted(machine, place, author, change.action(), &path, None) {
+    if let Err(refusal) = check_permission(machine, position, author, change.action(), &path, None) {
         return Ok(Err(refusal));
     }
     let not_found = || Refusal::new(Code::NotFound, format!("{path} has no such version"));
     let Some((id, mut secret)) = query::secret_at(records, author.tenant, &path)? else {
         return Ok(Err(not_found()));
     };
-    if named.secret != id.bytes().as_slice() || named.latest != secret.latest {
-        let what = format!(
+    if selection.secret != id.bytes().as_slice() || selection.latest != secret.latest {
+        let message = format!(
             "{path} is at version {}; this {} knows {}",
             secret.latest,
             change.action().name(),
-            named.latest
+            selection.latest
         );
-        return Ok(Err(Refusal::new(Code::Conflict, what)));
+        return Ok(Err(Refusal::new(Code::Conflict, message)));
     }
-    let all = named.versions.is_empty();
-    let numbers: Vec<u64> = if all {
+    let all_versions = selection.versions.is_empty();
+    let numbers: Vec<u64> = if all_versions {
         (secret.oldest..=secret.latest).collect()
     } else {
-        named.versions.clone()
+        selection.versions.clone()
     };
-    let mut after = BTreeMap::new();
+    let mut updates = BTreeMap::new();
     for number in numbers {
         let Some(state) = load::<VersionState>(records, &keys::version_state(id, number))? else {
             return Ok(Err(not_found()));
         };
         if change == VersionChange::Undelete && state.destroyed {
-            if all {
+            if all_versions {
                 continue;
             }
-            let what = format!("version {number} of {path} was destroyed and cannot be shown again");
-            return Ok(Err(Refusal::new(Code::NotFound, what)));
+            let message = format!("version {number} of {path} was destroyed and cannot be shown again");
+            return Ok(Err(Refusal::new(Code::NotFound, message)));
         }
-        if let Some(changed) = change.of(&state) {
-            after.insert(number, (state, changed));
+        if let Some(new_state) = change.apply_to(&state) {
+            updates.insert(number, (state, new_state));
         }
     }
     let mut effects = vec![Effect::Deleted { secret: id }];
-    if !after.is_empty() {
-        let versions = after.keys().copied().collect();
-        effects.push(changed(place, &path, change.kind(), versions, &[]));
+    if !updates.is_empty() {
+        let versions = updates.keys().copied().collect();
+        effects.push(change_effect(position, &path, change.kind(), versions, &[]));
     }
-    for (number, (before, after)) in after {
+    for (number, (before, after)) in updates {
         store(records, keys::version_state(id, number), &after);
         match (before.deleted, after.deleted) {
             (false, true) => secret.visible = secret.visible.saturating_sub(1),
@@ -134,7 +134,7 @@ pub(crate) fn change(
             _ => {}
         }
         if change == VersionChange::Destroy {
-            effects.extend(drop_dealing(records, place.now_ms, id, number, &before)?);
+            effects.extend(drop_dealing(records, position.now_ms, id, number, &before)?);
         }
     }
     let version = secret.latest;

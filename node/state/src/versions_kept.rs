@@ -1,4 +1,4 @@
-//! How many versions a secret keeps, and what happens to the others.
+//! Version retention: how many versions a secret keeps, and the removal of older ones.
 
 use crate::keys;
 #[cfg(feature = "sabotage")]
@@ -10,12 +10,13 @@ use crate::view::{Fault, Records, load, store};
 use std::ops::RangeInclusive;
 use symbolon_wire::ids::SecretId;
 
-/// How many versions a secret keeps at this level if its settings set no limit. 0: as many as any secret can have.
+/// Returns how many versions a secret keeps at this level if its settings set no limit. 0 means the maximum for any
+/// secret.
 #[cfg_attr(
     not(feature = "sabotage"),
     expect(unused_variables, reason = "alike at all levels that ship")
 )]
-fn by_default(level: u32) -> u64 {
+fn default_versions_to_keep(level: u32) -> u64 {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::next_build() && (level >= levels::NEXT || symbolon_sabotage::Bug::NextAtOnce.on()) {
         return levels::NEXT_VERSIONS_KEPT;
@@ -23,19 +24,19 @@ fn by_default(level: u32) -> u64 {
     0
 }
 
-/// How many versions a secret keeps; 0: as many as any secret can have.
-pub(crate) fn kept(max_versions: u64, level: u32) -> u64 {
+/// Returns how many versions a secret keeps. 0 means the maximum for any secret.
+pub(crate) fn versions_to_keep(max_versions: u64, level: u32) -> u64 {
     match max_versions {
-        0 => by_default(level),
-        own => own,
+        0 => default_versions_to_keep(level),
+        limit => limit,
     }
 }
 
-/// The newest version that is too old to be kept; 0: there is none.
+/// Returns the newest version that is too old to be kept, or 0 if there is none.
 pub(crate) fn excess(secret: &SecretRecord, level: u32) -> u64 {
-    match kept(secret.max_versions, level) {
+    match versions_to_keep(secret.max_versions, level) {
         0 => 0,
-        kept => secret.latest.saturating_sub(kept),
+        limit => secret.latest.saturating_sub(limit),
     }
 }
 
@@ -58,12 +59,12 @@ pub(crate) fn destroy_excess(
             secret.visible = secret.visible.saturating_sub(1);
         }
         effects.extend(drop_dealing(records, now_ms, id, number, &state)?);
-        let gone = VersionState {
+        let destroyed_state = VersionState {
             deleted: true,
             destroyed: true,
             ..state
         };
-        store(records, keys::version_state(id, number), &gone);
+        store(records, keys::version_state(id, number), &destroyed_state);
     }
     Ok(effects)
 }

@@ -1,28 +1,30 @@
-//! The storage interface: what apply and queries may read, and what apply may write. An entry sees the writes of
-//! earlier entries in the same batch. Names are passed in clear; storage keeps them under a keyed hash.
+//! The storage interface: what the state machine and queries may read, and what the state machine may write. An entry
+//! sees the writes of earlier entries in the same batch. Names are passed in plaintext; storage keeps them under a
+//! keyed hash.
 
 use bytes::Bytes;
 use prost::Message;
 
-/// Storage failed, or holds something that apply did not write. The node stops serving; nothing is skipped.
+/// A fatal error: storage failed, or holds data that the state machine did not write. The node stops serving rather
+/// than skip anything.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// Reading failed.
     #[error("state could not be read: {what}")]
     Read {
-        /// What storage says.
+        /// The error message from storage.
         what: String,
     },
     /// A record does not decode.
     #[error("a record of kind {kind:#04x} does not decode")]
     Corrupt {
-        /// The first byte of its key.
+        /// The record's kind, which is the first byte of its key.
         kind: u8,
     },
-    /// An invariant of apply does not hold.
+    /// An invariant of the state machine does not hold.
     #[error("state breaks its own rule: {rule}")]
     Broken {
-        /// The rule.
+        /// The violated invariant.
         rule: &'static str,
     },
     /// The cluster uses a feature level that this build does not know: it is older than the other nodes' builds.
@@ -31,22 +33,22 @@ pub enum Fault {
          as the other nodes do (`symbolon status --wide` shows their builds)"
     )]
     NewerLevel {
-        /// The level in force.
+        /// The cluster's current level.
         in_force: u32,
-        /// The highest that this build knows.
+        /// The highest level that this build supports.
         known: u32,
     },
 }
 
-/// Records, readable.
+/// Read access to the records and the name index.
 pub trait View {
-    /// The record under `key`.
+    /// Returns the record under `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;
-    /// Records under `prefix`, ascending by key, strictly after `after`, at most `limit`.
+    /// Returns at most `limit` records under `prefix`, sorted by key and starting strictly after `after`.
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Bytes)>, Fault>;
-    /// What `name` under `parent` stands for.
+    /// Looks up `name` under `parent` in the name index.
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, Fault>;
-    /// Names under `parent`, ascending, strictly after `after`, at most `limit`.
+    /// Returns at most `limit` names under `parent`, sorted and starting strictly after `after`.
     fn names(
         &self,
         kind: u8,
@@ -56,13 +58,13 @@ pub trait View {
     ) -> Result<Vec<(Vec<u8>, Bytes)>, Fault>;
 }
 
-/// Records, writable while one entry is applied.
+/// Write access to the records and the name index, while one entry is applied.
 pub trait Records: View {
     /// Writes a record.
     fn put(&mut self, key: Vec<u8>, value: Bytes);
     /// Removes a record.
     fn delete(&mut self, key: Vec<u8>);
-    /// Files `value` under a name.
+    /// Stores `value` under a name in the name index.
     fn name_put(&mut self, kind: u8, parent: &[u8], name: &[u8], value: Bytes);
     /// Removes a name.
     fn name_delete(&mut self, kind: u8, parent: &[u8], name: &[u8]);
@@ -73,7 +75,7 @@ pub(crate) fn load<M: Message + Default>(view: &(impl View + ?Sized), key: &[u8]
     view.get(key)?.map(|bytes| decode(key, bytes)).transpose()
 }
 
-/// Decodes a record. Records that apply wrote always decode.
+/// Decodes a record. Records that the state machine wrote always decode.
 pub(crate) fn decode<M: Message + Default>(key: &[u8], bytes: Bytes) -> Result<M, Fault> {
     M::decode(bytes).map_err(|_| Fault::Corrupt {
         kind: key.first().copied().unwrap_or_default(),

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A kind of address to which no public name should resolve.
+/// A kind of internal address, to which no public name should resolve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inner {
     /// This machine.
@@ -16,7 +16,7 @@ pub enum Inner {
 }
 
 impl Inner {
-    /// Its name in messages.
+    /// Returns the description of this kind for messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -27,28 +27,28 @@ impl Inner {
         }
     }
 
-    /// Whether a user may allow it by naming the host.
+    /// Returns whether a user may allow such an address by naming the host explicitly.
     #[must_use]
     pub fn may_be_opened(self) -> bool {
         matches!(self, Self::Loopback | Self::Private)
     }
 }
 
-/// The kind of an inner address; `None` for all others. An IPv6 address that embeds an IPv4 address counts as the
-/// latter.
+/// Classifies an internal address, and returns `None` for all others. An IPv6 address that embeds an IPv4 address
+/// counts as the latter.
 #[must_use]
 pub fn inner(address: IpAddr) -> Option<Inner> {
     match address {
-        IpAddr::V4(address) => inner_v4(address),
-        IpAddr::V6(address) => inner_v6(address),
+        IpAddr::V4(address) => classify_v4(address),
+        IpAddr::V6(address) => classify_v6(address),
     }
 }
 
-fn inner_v4(address: Ipv4Addr) -> Option<Inner> {
+fn classify_v4(address: Ipv4Addr) -> Option<Inner> {
     match address.octets() {
         [127, ..] => Some(Inner::Loopback),
-        // Alibaba's metadata service is in the carrier-grade NAT range, Oracle's in 192.0.0.0/24. Azure's serves machines
-        // their settings at an address that looks public.
+        // Alibaba's metadata service is in the carrier-grade NAT range, and Oracle's is in 192.0.0.0/24. Azure serves
+        // machines their settings at an address that looks public.
         [169, 254, ..] | [100, 100, 100, 200] | [192, 0, 0, _] | [168, 63, 129, 16] => Some(Inner::Metadata),
         [10, ..] | [192, 168, ..] | [172, 16..=31, ..] | [100, 64..=127, ..] => Some(Inner::Private),
         // 0.0.0.0 reaches this machine on Linux.
@@ -59,17 +59,17 @@ fn inner_v4(address: Ipv4Addr) -> Option<Inner> {
     }
 }
 
-fn inner_v6(address: Ipv6Addr) -> Option<Inner> {
+fn classify_v6(address: Ipv6Addr) -> Option<Inner> {
     let [a, b, c, .., y, z] = address.segments();
-    let carried = |high: u16, low: u16| {
+    let embedded_v4 = |high: u16, low: u16| {
         let ([a, b], [c, d]) = (high.to_be_bytes(), low.to_be_bytes());
-        inner_v4(Ipv4Addr::new(a, b, c, d))
+        classify_v4(Ipv4Addr::new(a, b, c, d))
     };
     match (a, b) {
         _ if address.is_loopback() || address.is_unspecified() => Some(Inner::Loopback),
         // Embedded IPv4 addresses: IPv4-compatible, IPv4-mapped, NAT64 (also with a local prefix), and 6to4.
-        (0, 0) | (0x64, 0xff9b) => carried(y, z),
-        (0x2002, _) => carried(b, c),
+        (0, 0) | (0x64, 0xff9b) => embedded_v4(y, z),
+        (0x2002, _) => embedded_v4(b, c),
         // The metadata services of AWS, Google and Scaleway.
         (0xfd00, 0xec2 | 0x42) | (0xfd20, 0xce) => Some(Inner::Metadata),
         (0xfe80..=0xfebf, _) => Some(Inner::Metadata),

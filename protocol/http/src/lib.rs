@@ -1,6 +1,6 @@
-//! Fetches a small document over HTTPS: the keys of a platform, or a token from it. It connects only to addresses that its
-//! caller means: a name that leads to this machine or into a private network is refused unless that is allowed, and one
-//! that leads to a cloud's metadata service always. For servers, [`places`] bounds their connections.
+//! A small HTTPS client that fetches documents such as an OIDC issuer's keys or a token. It guards against SSRF: a name
+//! that resolves to this machine or to a private network is rejected unless the caller allows that, and one that
+//! resolves to a cloud's metadata service is always rejected. For servers, [`places`] limits the number of connections.
 #![forbid(unsafe_code)]
 
 pub mod address;
@@ -28,62 +28,62 @@ use tower_service::Service;
 
 use crate::address::inner;
 
-/// A connection takes at most this long.
-const DIAL_WITHIN: Duration = Duration::from_secs(5);
-/// The document arrives whole within this time.
-const WITHIN: Duration = Duration::from_secs(15);
+/// The timeout for connecting to one address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the whole request, including the response body.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Limits for the body of the answer to a POST.
-const POST_ANSWER_WITHIN: Duration = Duration::from_secs(1);
-const POST_ANSWER_BYTES_MAX: usize = 4_096;
+/// The time and size limits for the body of the response to a POST.
+const POST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const POST_RESPONSE_BYTES_MAX: usize = 4_096;
 
-/// A document to fetch.
+/// A GET request for a document.
 #[derive(Debug, Clone, Copy)]
 pub struct Get<'a> {
-    /// Where it is. Unencrypted only where `inner` is set.
+    /// The document's URL. Plain HTTP is accepted only if `inner` is set.
     pub url: &'a str,
     /// The value of `Authorization`, if the server asks for one.
     pub authorization: Option<&'a str>,
     /// Whether the host may be this machine, or on a private network.
     pub inner: bool,
-    /// Largest document, bytes.
+    /// The maximum size of the document, in bytes.
     pub bytes_max: usize,
 }
 
-/// Why there is no document. Each message says where it failed.
+/// The reason why a request failed. Each message names the host or URL.
 #[derive(Debug, thiserror::Error)]
 pub enum Failed {
-    /// Not a URL that can be asked.
+    /// The URL is invalid, or its scheme is not allowed.
     #[error("{0} is no https:// address")]
     Url(String),
-    /// The name leads to an address that the caller did not mean.
+    /// The name resolves to an internal address that the caller did not allow.
     #[error("{host} leads to {address}, which is {kind}")]
     Inside {
-        /// The name.
+        /// The host name.
         host: String,
-        /// The address.
+        /// The address that it resolves to.
         address: IpAddr,
-        /// What is there.
+        /// The kind of internal address.
         kind: &'static str,
     },
-    /// No connection.
+    /// The connection could not be established.
     #[error("{host} cannot be reached: {why}")]
     Unreachable {
         /// The host.
         host: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// Another answer than the document. Redirections are not followed.
+    /// The server responded with an unexpected status. Redirects are not followed.
     #[error("{host} answers {status}{to}")]
     Status {
         /// The host.
         host: String,
         /// The HTTP status.
         status: StatusCode,
-        /// Where it points to.
+        /// The end of the message that names the redirect target; empty if there is none.
         to: String,
-        /// The pause that its `Retry-After` asks for.
+        /// The delay that the response's `Retry-After` header asks for.
         retry_after: Option<Duration>,
     },
     /// The connection broke, or the document is too large.
@@ -91,10 +91,10 @@ pub enum Failed {
     Cut {
         /// The host.
         host: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// It took too long.
+    /// The request to this host timed out.
     #[error("{0} did not answer in time")]
     Late(String),
 }
@@ -114,33 +114,33 @@ fn retry_after(header: &HeaderValue) -> Option<Duration> {
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// Fetches a document, through the company's proxy if this machine has one (`HTTPS_PROXY`).
+/// Fetches a document, through the proxy in `HTTPS_PROXY` if one is set.
 ///
 /// # Errors
 /// [`Failed`].
 pub async fn get(get: Get<'_>) -> Result<Bytes, Failed> {
-    ask(get, None).await
+    fetch_with_timeout(get, None).await
 }
 
-/// JSON, and further headers.
+/// The JSON body of a POST, and its additional headers.
 type JsonBody<'a> = (String, &'a [(&'a str, String)]);
 
-/// Sends JSON to a webhook, which may be on this machine or in a private network. Any status from 200 to 299 is a success.
-/// Returns the body of the answer if it is short.
+/// Sends JSON to a webhook, which may be on this machine or in a private network. Any status from 200 to 299 is a
+/// success. Returns the body of the response if it is short.
 ///
 /// # Errors
 /// [`Failed`].
 pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<Bytes, Failed> {
-    let to = Get {
+    let target = Get {
         url,
         authorization: None,
         inner: true,
         bytes_max: 0,
     };
-    ask(to, Some((json, headers))).await
+    fetch_with_timeout(target, Some((json, headers))).await
 }
 
-async fn ask(get: Get<'_>, sent: Option<JsonBody<'_>>) -> Result<Bytes, Failed> {
+async fn fetch_with_timeout(get: Get<'_>, post_body: Option<JsonBody<'_>>) -> Result<Bytes, Failed> {
     let uri: Uri = get.url.parse().map_err(|_| Failed::Url(get.url.to_owned()))?;
     let host = uri.host().unwrap_or_default().to_owned();
     let secure = match uri.scheme_str() {
@@ -148,28 +148,28 @@ async fn ask(get: Get<'_>, sent: Option<JsonBody<'_>>) -> Result<Bytes, Failed> 
         Some("http") if get.inner => false,
         _ => return Err(Failed::Url(get.url.to_owned())),
     };
-    match tokio::time::timeout(WITHIN, fetch(get, sent, &uri, &host, secure)).await {
-        Ok(fetched) => fetched,
+    match tokio::time::timeout(REQUEST_TIMEOUT, fetch(get, post_body, &uri, &host, secure)).await {
+        Ok(result) => result,
         Err(_) => Err(Failed::Late(host)),
     }
 }
 
-async fn fetch(get: Get<'_>, sent: Option<JsonBody<'_>>, uri: &Uri, host: &str, secure: bool) -> Result<Bytes, Failed> {
-    let unreachable = |why: String| Failed::Unreachable {
+async fn fetch(get: Get<'_>, post_body: Option<JsonBody<'_>>, uri: &Uri, host: &str, secure: bool) -> Result<Bytes, Failed> {
+    let unreachable = |cause: String| Failed::Unreachable {
         host: host.to_owned(),
-        why,
+        why: cause,
     };
     let stream = connect(uri, host, secure, get.inner).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| unreachable(error.to_string()))?;
-    // Ends with the answer; a failure shows there.
+    // The task finishes with the response, which also reports any failure.
     tokio::spawn(async move { drop(connection.await) });
     let authority = uri.authority().map_or(host, |authority| authority.as_str());
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::get(path)
         .header(HOST, authority)
-        // Kubernetes gives its keys as nothing but a key set.
+        // Kubernetes serves its keys only with the media type of a key set.
         .header(ACCEPT, "application/json, application/jwk-set+json")
         .header(USER_AGENT, "symbolon");
     if let Some(authorization) = get.authorization {
@@ -177,8 +177,8 @@ async fn fetch(get: Get<'_>, sent: Option<JsonBody<'_>>, uri: &Uri, host: &str, 
         value.set_sensitive(true);
         request = request.header(http::header::AUTHORIZATION, value);
     }
-    let is_post = sent.is_some();
-    let (json, headers) = sent.unwrap_or_default();
+    let is_post = post_body.is_some();
+    let (json, headers) = post_body.unwrap_or_default();
     if is_post {
         request = request
             .method("POST")
@@ -189,19 +189,19 @@ async fn fetch(get: Get<'_>, sent: Option<JsonBody<'_>>, uri: &Uri, host: &str, 
         .fold(request, |request, (name, value)| request.header(*name, value))
         .body(Full::<Bytes>::from(json))
         .map_err(|error| unreachable(error.to_string()))?;
-    let cut = |why: String| Failed::Cut {
+    let truncated = |cause: String| Failed::Cut {
         host: host.to_owned(),
-        why,
+        why: cause,
     };
-    let answer = sender
+    let response = sender
         .send_request(request)
         .await
-        .map_err(|error| cut(error.to_string()))?;
-    if is_post && answer.status().is_success() {
+        .map_err(|error| truncated(error.to_string()))?;
+    if is_post && response.status().is_success() {
         // The request was accepted, whatever becomes of the answer's body.
         let body = tokio::time::timeout(
-            POST_ANSWER_WITHIN,
-            Limited::new(answer.into_body(), POST_ANSWER_BYTES_MAX).collect(),
+            POST_RESPONSE_TIMEOUT,
+            Limited::new(response.into_body(), POST_RESPONSE_BYTES_MAX).collect(),
         );
         return Ok(body
             .await
@@ -210,58 +210,58 @@ async fn fetch(get: Get<'_>, sent: Option<JsonBody<'_>>, uri: &Uri, host: &str, 
             .map(|body| body.to_bytes())
             .unwrap_or_default());
     }
-    if answer.status() != StatusCode::OK {
-        let to = answer.headers().get(LOCATION).and_then(|to| to.to_str().ok());
+    if response.status() != StatusCode::OK {
+        let to = response.headers().get(LOCATION).and_then(|to| to.to_str().ok());
         return Err(Failed::Status {
             host: host.to_owned(),
-            status: answer.status(),
-            retry_after: answer.headers().get(http::header::RETRY_AFTER).and_then(retry_after),
+            status: response.status(),
+            retry_after: response.headers().get(http::header::RETRY_AFTER).and_then(retry_after),
             to: to.map_or_else(String::new, |to| format!(", and points to {to}")),
         });
     }
-    let body = Limited::new(answer.into_body(), get.bytes_max).collect().await;
-    Ok(body.map_err(|error| cut(error.to_string()))?.to_bytes())
+    let body = Limited::new(response.into_body(), get.bytes_max).collect().await;
+    Ok(body.map_err(|error| truncated(error.to_string()))?.to_bytes())
 }
 
 async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Result<Box<dyn Stream>, Failed> {
-    let unreachable = |why: String| Failed::Unreachable {
+    let unreachable = |cause: String| Failed::Unreachable {
         host: host.to_owned(),
-        why,
+        why: cause,
     };
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
+    let bare_host = host.trim_start_matches('[').trim_end_matches(']');
     let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
     let stream = match Matcher::from_env().intercept(uri).filter(|_| secure) {
-        Some(company) => {
-            // The proxy resolves the name; an address is checked here all the same.
-            if let Ok(address) = bare.parse() {
-                allowed(host, vec![SocketAddr::new(address, port)], may_be_inner)?;
+        Some(proxy) => {
+            // The proxy resolves names, but a literal IP address is still checked here.
+            if let Ok(address) = bare_host.parse() {
+                filter_addresses(host, vec![SocketAddr::new(address, port)], may_be_inner)?;
             }
-            let mut tunnel = Tunnel::new(company.uri().clone(), HttpConnector::new());
-            if let Some(login) = company.basic_auth() {
-                tunnel = tunnel.with_auth(login.clone());
+            let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+            if let Some(credentials) = proxy.basic_auth() {
+                tunnel = tunnel.with_auth(credentials.clone());
             }
-            let to: Uri = format!("https://{host}:{port}/")
+            let target: Uri = format!("https://{host}:{port}/")
                 .parse()
                 .map_err(|_| Failed::Url(uri.to_string()))?;
-            let through = tunnel.call(to).await;
-            through
-                .map_err(|error| unreachable(format!("through {}: {error}", company.uri())))?
+            let tunneled = tunnel.call(target).await;
+            tunneled
+                .map_err(|error| unreachable(format!("through {}: {error}", proxy.uri())))?
                 .into_inner()
         }
         None => {
-            let found = tokio::net::lookup_host((bare, port)).await;
-            let found = found.map_err(|error| unreachable(error.to_string()))?.collect();
-            dial(&allowed(host, found, may_be_inner)?).await.map_err(unreachable)?
+            let resolved = tokio::net::lookup_host((bare_host, port)).await;
+            let resolved = resolved.map_err(|error| unreachable(error.to_string()))?.collect();
+            dial(&filter_addresses(host, resolved, may_be_inner)?).await.map_err(unreachable)?
         }
     };
     if !secure {
         return Ok(Box::new(stream));
     }
-    let name = ServerName::try_from(bare.to_owned()).map_err(|error| unreachable(error.to_string()))?;
-    let secured = TlsConnector::from(Arc::new(tls().map_err(unreachable)?))
+    let name = ServerName::try_from(bare_host.to_owned()).map_err(|error| unreachable(error.to_string()))?;
+    let tls_stream = TlsConnector::from(Arc::new(tls().map_err(unreachable)?))
         .connect(name, stream)
         .await;
-    let secured = secured.map_err(|error| {
+    let tls_stream = tls_stream.map_err(|error| {
         unreachable(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 format!("{error}; to trust it, name its authority's file in SSL_CERT_FILE")
@@ -269,16 +269,16 @@ async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Res
             _ => error.to_string(),
         })
     })?;
-    Ok(Box::new(secured))
+    Ok(Box::new(tls_stream))
 }
 
-/// The addresses that may be dialled, of those to which the name leads.
-fn allowed(host: &str, found: Vec<SocketAddr>, may_be_inner: bool) -> Result<Vec<SocketAddr>, Failed> {
-    let (mut allowed, mut refused) = (Vec::new(), None);
-    for address in found {
+/// Returns the resolved addresses of `host` that may be dialled, or an error if all are forbidden.
+fn filter_addresses(host: &str, resolved: Vec<SocketAddr>, may_be_inner: bool) -> Result<Vec<SocketAddr>, Failed> {
+    let (mut allowed, mut rejection) = (Vec::new(), None);
+    for address in resolved {
         match inner(address.ip()) {
             Some(kind) if !(may_be_inner && kind.may_be_opened()) => {
-                refused = Some(Failed::Inside {
+                rejection = Some(Failed::Inside {
                     host: host.to_owned(),
                     address: address.ip(),
                     kind: kind.name(),
@@ -287,22 +287,22 @@ fn allowed(host: &str, found: Vec<SocketAddr>, may_be_inner: bool) -> Result<Vec
             _ => allowed.push(address),
         }
     }
-    match refused {
-        Some(refused) if allowed.is_empty() => Err(refused),
+    match rejection {
+        Some(rejection) if allowed.is_empty() => Err(rejection),
         _ => Ok(allowed),
     }
 }
 
 async fn dial(addresses: &[SocketAddr]) -> Result<TcpStream, String> {
-    let mut last = "the name has no address".to_owned();
+    let mut last_error = "the name has no address".to_owned();
     for address in addresses {
-        match tokio::time::timeout(DIAL_WITHIN, TcpStream::connect(address)).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => last = error.to_string(),
-            Err(_) => last = format!("{address} does not answer"),
+            Ok(Err(error)) => last_error = error.to_string(),
+            Err(_) => last_error = format!("{address} does not answer"),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Returns the certificates that this machine trusts, as DER: those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if one of them is
@@ -324,10 +324,11 @@ pub fn system_certificates() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_certs_from_paths(bundle, None).certs
 }
 
-/// How to check servers' certificates: with the authorities that this machine trusts.
+/// Returns a TLS client configuration that verifies servers against the certificate authorities that this machine
+/// trusts.
 ///
 /// # Errors
-/// Why the cryptography cannot be used.
+/// A message, if the crypto provider cannot be used.
 pub fn tls() -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted_certificates());
@@ -348,8 +349,8 @@ mod tests {
     #[test]
     fn a_name_that_leads_inside_is_refused_unless_that_was_meant() {
         let judge = |addresses: &[&str], inner| {
-            let found = addresses.iter().map(|one| SocketAddr::new(one.parse().unwrap(), 443));
-            allowed("issuer.example", found.collect(), inner).map(|allowed| allowed.len())
+            let resolved = addresses.iter().map(|text| SocketAddr::new(text.parse().unwrap(), 443));
+            filter_addresses("issuer.example", resolved.collect(), inner).map(|allowed| allowed.len())
         };
         for (addresses, outside, inside) in [
             (&["203.0.113.7"][..], true, true),
@@ -363,10 +364,10 @@ mod tests {
             assert_eq!(judge(addresses, false).is_ok(), outside, "{addresses:?}");
             assert_eq!(judge(addresses, true).is_ok(), inside, "{addresses:?}");
         }
-        // Of several addresses only the outer ones are dialled.
+        // Of several addresses, only the public ones are dialled.
         assert_eq!(judge(&["10.0.0.7", "203.0.113.7"], false).unwrap(), 1);
-        let told = judge(&["10.0.0.7"], false).unwrap_err().to_string();
-        assert_eq!(told, "issuer.example leads to 10.0.0.7, which is a private network");
+        let message = judge(&["10.0.0.7"], false).unwrap_err().to_string();
+        assert_eq!(message, "issuer.example leads to 10.0.0.7, which is a private network");
     }
 
     #[tokio::test]
@@ -382,14 +383,14 @@ mod tests {
         }
     }
 
-    /// What a server on this machine answers, sent as it is.
-    async fn answered(answer: &'static str) -> Result<Bytes, Failed> {
+    /// Fetches from a local server that sends `answer` verbatim.
+    async fn fetch_from_stub(answer: &'static str) -> Result<Bytes, Failed> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/keys", listener.local_addr().unwrap());
         let serving = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut asked = [0; 1024];
-            assert_ne!(stream.read(&mut asked).await.unwrap(), 0);
+            let mut request = [0; 1024];
+            assert_ne!(stream.read(&mut request).await.unwrap(), 0);
             stream.write_all(answer.as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
         };
@@ -404,16 +405,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_document_arrives_whole_or_not_at_all_and_from_nowhere_else() {
-        let whole = answered("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkeys").await;
+        let whole = fetch_from_stub("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkeys").await;
         assert_eq!(whole.unwrap(), "keys");
         for answer in [
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nkeys!",
             "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkey",
         ] {
-            assert!(matches!(answered(answer).await, Err(Failed::Cut { .. })), "{answer}");
+            assert!(matches!(fetch_from_stub(answer).await, Err(Failed::Cut { .. })), "{answer}");
         }
         let moved = "HTTP/1.1 302 Found\r\nlocation: http://elsewhere.invalid/\r\ncontent-length: 0\r\n\r\n";
-        let told = answered(moved).await.unwrap_err().to_string();
+        let told = fetch_from_stub(moved).await.unwrap_err().to_string();
         assert!(
             told.ends_with("answers 302 Found, and points to http://elsewhere.invalid/"),
             "{told}"

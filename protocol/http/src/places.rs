@@ -1,13 +1,14 @@
-//! Bounded places, in all and for each source. A newcomer always gets a place. If its source has as many as it may
-//! have, that source loses its oldest; otherwise, if all are taken, the source with most places loses its oldest. So a
-//! flood displaces itself: an honest sender is done before as many others have come as there are places.
+//! A bounded pool of slots, such as for connections, with a total limit and a limit for each source. A newcomer always
+//! gets a slot. If its source is at its limit, that source's oldest slot is evicted. Otherwise, if the pool is full,
+//! the oldest slot of the source with the most slots is evicted. A flood therefore evicts itself: an honest sender
+//! finishes before as many others have arrived as there are slots.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The owner of a place.
+/// The owner of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SlotOwner {
     /// Clients at this address.
@@ -19,8 +20,8 @@ pub enum SlotOwner {
 }
 
 impl SlotOwner {
-    /// The source that an address counts as. IPv6 addresses count by network: the owner of one has all 2^64 of its
-    /// network.
+    /// Returns the owner for an address. IPv6 addresses are grouped by /64 network, because the owner of one address
+    /// has all 2^64 of its network.
     pub fn at(address: IpAddr) -> Self {
         Self::Source(match address.to_canonical() {
             IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & !u128::from(u64::MAX))),
@@ -29,116 +30,117 @@ impl SlotOwner {
     }
 }
 
-/// The places; `T` is a handle that ends the guest in a place.
+/// A bounded pool of slots. `T` is a handle with which the occupant of a slot can be stopped.
 #[derive(Debug)]
 pub struct Crowd<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T> {
-    all_max: usize,
-    each_max: usize,
-    inside: Mutex<Inside<T>>,
+    total_max: usize,
+    per_owner_max: usize,
+    state: Mutex<PoolState<T>>,
 }
 
 #[derive(Debug)]
-struct Inside<T> {
-    next: u64,
-    all: usize,
-    /// Guests by owner, the oldest first.
-    of: BTreeMap<SlotOwner, BTreeMap<u64, T>>,
+struct PoolState<T> {
+    next_number: u64,
+    total: usize,
+    /// The occupants by owner, oldest first.
+    by_owner: BTreeMap<SlotOwner, BTreeMap<u64, T>>,
 }
 
-/// One place; dropping it frees the place.
+/// A guard for one occupied slot. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct Admitted<T> {
-    crowd: Arc<Shared<T>>,
-    who: SlotOwner,
+    pool: Arc<Shared<T>>,
+    owner: SlotOwner,
     number: u64,
 }
 
 impl<T> Crowd<T> {
-    /// `all_max` places, at most `each_max` of them for one owner; both at least 1.
-    pub fn new(all_max: usize, each_max: usize) -> Self {
-        let inside = Mutex::new(Inside {
-            next: 0,
-            all: 0,
-            of: BTreeMap::new(),
+    /// Creates a pool of `total_max` slots, of which one owner may have at most `per_owner_max`. Both must be at least
+    /// 1.
+    pub fn new(total_max: usize, per_owner_max: usize) -> Self {
+        let state = Mutex::new(PoolState {
+            next_number: 0,
+            total: 0,
+            by_owner: BTreeMap::new(),
         });
         Self(Arc::new(Shared {
-            all_max,
-            each_max,
-            inside,
+            total_max,
+            per_owner_max,
+            state,
         }))
     }
 
-    /// The number of places taken.
+    /// Returns the number of occupied slots.
     pub fn taken(&self) -> usize {
-        lock(&self.0.inside).all
+        lock(&self.0.state).total
     }
 
-    /// All guests.
+    /// Returns all occupants.
     pub fn all(&self) -> Vec<T>
     where
         T: Clone,
     {
-        let inside = lock(&self.0.inside);
-        inside.of.values().flat_map(BTreeMap::values).cloned().collect()
+        let state = lock(&self.0.state);
+        state.by_owner.values().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Lets one more guest in; returns the one that it displaces, which the caller must end.
+    /// Admits a new occupant. Returns its slot and the occupant that it evicts, if any, which the caller must stop.
     #[must_use]
-    pub fn enter(&self, who: SlotOwner, guest: T) -> (Admitted<T>, Option<T>) {
-        let mut inside = lock(&self.0.inside);
-        let displaced = if inside.of.get(&who).map_or(0, BTreeMap::len) >= self.0.each_max {
-            inside.dismiss(who)
-        } else if inside.all >= self.0.all_max {
-            inside.most().and_then(|most| inside.dismiss(most))
+    pub fn enter(&self, owner: SlotOwner, occupant: T) -> (Admitted<T>, Option<T>) {
+        let mut state = lock(&self.0.state);
+        let displaced = if state.by_owner.get(&owner).map_or(0, BTreeMap::len) >= self.0.per_owner_max {
+            state.evict_oldest(owner)
+        } else if state.total >= self.0.total_max {
+            state.largest_owner().and_then(|largest_owner| state.evict_oldest(largest_owner))
         } else {
             None
         };
-        let number = inside.next;
-        inside.next += 1;
-        inside.all += 1;
-        inside.of.entry(who).or_default().insert(number, guest);
-        let crowd = Arc::clone(&self.0);
-        (Admitted { crowd, who, number }, displaced)
+        let number = state.next_number;
+        state.next_number += 1;
+        state.total += 1;
+        state.by_owner.entry(owner).or_default().insert(number, occupant);
+        let pool = Arc::clone(&self.0);
+        (Admitted { pool, owner, number }, displaced)
     }
 }
 
-fn lock<T>(inside: &Mutex<T>) -> MutexGuard<'_, T> {
-    inside.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<T> Inside<T> {
-    /// The owner with most places; of several, the one that has held one of them for longest.
-    fn most(&self) -> Option<SlotOwner> {
-        let rank = |places: &BTreeMap<u64, T>| (places.len(), Reverse(places.keys().next().copied()));
-        self.of
+impl<T> PoolState<T> {
+    /// Returns the owner with the most slots. On a tie, returns the one with the oldest slot.
+    fn largest_owner(&self) -> Option<SlotOwner> {
+        let rank = |slots: &BTreeMap<u64, T>| (slots.len(), Reverse(slots.keys().next().copied()));
+        self.by_owner
             .iter()
-            .max_by_key(|(_, places)| rank(places))
-            .map(|(who, _)| *who)
+            .max_by_key(|(_, slots)| rank(slots))
+            .map(|(owner, _)| *owner)
     }
 
-    fn dismiss(&mut self, who: SlotOwner) -> Option<T> {
-        let oldest = *self.of.get(&who)?.keys().next()?;
-        self.leave(who, oldest)
+    fn evict_oldest(&mut self, owner: SlotOwner) -> Option<T> {
+        let oldest = *self.by_owner.get(&owner)?.keys().next()?;
+        self.release(owner, oldest)
     }
 
-    fn leave(&mut self, who: SlotOwner, number: u64) -> Option<T> {
-        let places = self.of.get_mut(&who)?;
-        let guest = places.remove(&number)?;
-        if places.is_empty() {
-            self.of.remove(&who);
+    fn release(&mut self, owner: SlotOwner, number: u64) -> Option<T> {
+        let slots = self.by_owner.get_mut(&owner)?;
+        let occupant = slots.remove(&number)?;
+        if slots.is_empty() {
+            self.by_owner.remove(&owner);
         }
-        self.all -= 1;
-        Some(guest)
+        self.total -= 1;
+        Some(occupant)
     }
 }
 
 impl<T> Drop for Admitted<T> {
     fn drop(&mut self) {
-        // The guest is dropped after the lock is released.
-        let _guest = lock(&self.crowd.inside).leave(self.who, self.number);
+        // The occupant is dropped after the lock is released.
+        let _occupant = lock(&self.pool.state).release(self.owner, self.number);
     }
 }
 
@@ -153,12 +155,12 @@ mod tests {
 
     #[test]
     fn when_full_the_source_with_most_places_loses_its_oldest() {
-        let crowd = Crowd::new(3, 3);
+        let pool = Crowd::new(3, 3);
         let mut places = Vec::new();
-        let mut enter = |who, name: &'static str| {
-            let (place, displaced) = crowd.enter(who, name);
+        let mut enter = |owner, name: &'static str| {
+            let (place, displaced) = pool.enter(owner, name);
             places.push(place);
-            assert!(crowd.taken() <= 3);
+            assert!(pool.taken() <= 3);
             displaced
         };
         assert_eq!(enter(at(1), "honest"), None);
@@ -172,12 +174,12 @@ mod tests {
     fn among_sources_with_equal_places_the_oldest_guest_leaves() {
         // Not simply the source with the greatest address.
         for order in [[1, 2, 3, 4], [4, 3, 2, 1], [2, 4, 1, 3]] {
-            let crowd = Crowd::new(3, 3);
+            let pool = Crowd::new(3, 3);
             let mut places = Vec::new();
             let left: Vec<Option<u8>> = order
                 .iter()
                 .map(|last| {
-                    let (place, displaced) = crowd.enter(at(*last), *last);
+                    let (place, displaced) = pool.enter(at(*last), *last);
                     places.push(place);
                     displaced
                 })
@@ -188,30 +190,30 @@ mod tests {
 
     #[test]
     fn a_source_at_its_limit_displaces_its_own() {
-        let crowd = Crowd::new(10, 2);
-        let entered = [(1, 'a'), (1, 'b'), (2, 'c'), (1, 'd')].map(|(who, name)| crowd.enter(at(who), name));
+        let pool = Crowd::new(10, 2);
+        let entered = [(1, 'a'), (1, 'b'), (2, 'c'), (1, 'd')].map(|(owner, name)| pool.enter(at(owner), name));
         assert_eq!(entered.map(|(_, displaced)| displaced), [None, None, None, Some('a')]);
     }
 
     #[test]
     fn a_dropped_place_is_freed_once() {
-        let crowd = Crowd::new(2, 1);
-        let (first, _) = crowd.enter(at(1), ());
-        let (second, displaced) = crowd.enter(at(1), ());
+        let pool = Crowd::new(2, 1);
+        let (first, _) = pool.enter(at(1), ());
+        let (second, displaced) = pool.enter(at(1), ());
         assert_eq!(displaced, Some(()));
         drop(first);
-        assert_eq!(crowd.taken(), 1, "the first had lost its place to the second");
+        assert_eq!(pool.taken(), 1, "the first had lost its place to the second");
         drop(second);
-        assert_eq!(crowd.taken(), 0);
-        assert!(lock(&crowd.0.inside).of.is_empty(), "who is gone is forgotten");
+        assert_eq!(pool.taken(), 0);
+        assert!(lock(&pool.0.state).by_owner.is_empty(), "who is gone is forgotten");
     }
 
     #[test]
     fn addresses_of_one_ipv6_network_count_as_one_source() {
-        let of = |text: &str| SlotOwner::at(text.parse().unwrap());
-        assert_eq!(of("2001:db8::1"), of("2001:db8::ffff:1"));
-        assert_ne!(of("2001:db8::1"), of("2001:db8:0:1::1"));
-        assert_eq!(of("::ffff:10.0.0.1"), of("10.0.0.1"));
-        assert_ne!(of("10.0.0.1"), of("10.0.0.2"));
+        let owner_at = |text: &str| SlotOwner::at(text.parse().unwrap());
+        assert_eq!(owner_at("2001:db8::1"), owner_at("2001:db8::ffff:1"));
+        assert_ne!(owner_at("2001:db8::1"), owner_at("2001:db8:0:1::1"));
+        assert_eq!(owner_at("::ffff:10.0.0.1"), owner_at("10.0.0.1"));
+        assert_ne!(owner_at("10.0.0.1"), owner_at("10.0.0.2"));
     }
 }

@@ -1,5 +1,5 @@
-//! The keys that an issuer publishes (a JSON Web Key Set, RFC 7517), in one form: nodes vote on each key, and must write it
-//! alike.
+//! The keys that an issuer publishes (a JSON Web Key Set, RFC 7517), in canonical form: nodes vote on each key, so they
+//! must encode it identically.
 
 use serde_json::{Map, Value};
 use symbolon_wire::limits::{ISSUER_KEY_BYTES_MAX, ISSUER_KEYS_MAX};
@@ -7,7 +7,7 @@ use symbolon_wire::v1;
 
 use crate::token::decoding_key;
 
-/// Largest key set, bytes.
+/// Maximum size of a key set, in bytes.
 pub const KEYS_BYTES_MAX: usize = 256 * 1024;
 
 /// Why a key set cannot be used.
@@ -16,7 +16,7 @@ pub enum BadKeys {
     /// Not the JSON of a key set.
     #[error("this is no key set: a JSON object with a list of 'keys'")]
     Form,
-    /// It has no key that can check signatures.
+    /// None of the set's keys can verify signatures.
     #[error("none of the {0} keys there can check signatures")]
     None(usize),
     /// More keys than any issuer has.
@@ -24,44 +24,44 @@ pub enum BadKeys {
     TooMany(usize),
 }
 
-/// The members of each kind of public key, as RFC 7638 orders them.
-const KINDS: [(&str, &[&str]); 3] = [
+/// The required members of each type of public key, in the order of RFC 7638.
+const KEY_TYPE_MEMBERS: [(&str, &[&str]); 3] = [
     ("RSA", &["e", "kty", "n"]),
     ("EC", &["crv", "kty", "x", "y"]),
     ("OKP", &["crv", "kty", "x"]),
 ];
 
-/// The keys of a set that can check signatures, ascending and each once. Others are left out: symmetric ones, those for
-/// encryption, kinds that this build does not know, and those that are too short or too long.
+/// Parses a key set, and returns the keys that can verify signatures, sorted and without duplicates. It omits symmetric
+/// keys, encryption keys, types that this build does not know, and keys that are too short or too long.
 ///
 /// # Errors
 /// [`BadKeys`].
 pub fn read(json: &[u8]) -> Result<Vec<v1::IssuerKey>, BadKeys> {
     let set: Value = serde_json::from_slice(json).map_err(|_| BadKeys::Form)?;
-    let all = set.get("keys").and_then(Value::as_array).ok_or(BadKeys::Form)?;
-    let mut keys: Vec<v1::IssuerKey> = all.iter().filter_map(Value::as_object).filter_map(key).collect();
-    keys.sort_unstable_by(|one, other| (&one.id, &one.jwk).cmp(&(&other.id, &other.jwk)));
+    let published = set.get("keys").and_then(Value::as_array).ok_or(BadKeys::Form)?;
+    let mut keys: Vec<v1::IssuerKey> = published.iter().filter_map(Value::as_object).filter_map(canonical_key).collect();
+    keys.sort_unstable_by(|a, b| (&a.id, &a.jwk).cmp(&(&b.id, &b.jwk)));
     keys.dedup();
     match keys.len() {
-        0 => Err(BadKeys::None(all.len())),
+        0 => Err(BadKeys::None(published.len())),
         1..=ISSUER_KEYS_MAX => Ok(keys),
         count => Err(BadKeys::TooMany(count)),
     }
 }
 
-fn key(found: &Map<String, Value>) -> Option<v1::IssuerKey> {
-    let text = |name: &str| found.get(name).and_then(Value::as_str);
-    let (_, members) = KINDS.iter().find(|(kind, _)| text("kty") == Some(kind))?;
-    // SPIFFE has a purpose of its own for them.
-    let signs = |purpose: &Value| matches!(purpose.as_str(), Some("sig" | "jwt-svid"));
-    if found.get("use").is_some_and(|purpose| !signs(purpose)) {
+fn canonical_key(object: &Map<String, Value>) -> Option<v1::IssuerKey> {
+    let text = |name: &str| object.get(name).and_then(Value::as_str);
+    let (_, members) = KEY_TYPE_MEMBERS.iter().find(|(kind, _)| text("kty") == Some(kind))?;
+    // SPIFFE uses its own `use` value for signing keys.
+    let is_for_signing = |purpose: &Value| matches!(purpose.as_str(), Some("sig" | "jwt-svid"));
+    if object.get("use").is_some_and(|purpose| !is_for_signing(purpose)) {
         return None;
     }
-    let checks = |uses: &Value| {
-        uses.as_array()
-            .is_some_and(|uses| uses.iter().any(|one| one.as_str() == Some("verify")))
+    let allows_verify = |operations: &Value| {
+        operations.as_array()
+            .is_some_and(|operations| operations.iter().any(|operation| operation.as_str() == Some("verify")))
     };
-    if found.get("key_ops").is_some_and(|uses| !checks(uses)) {
+    if object.get("key_ops").is_some_and(|operations| !allows_verify(operations)) {
         return None;
     }
     let members: Option<Vec<String>> = members

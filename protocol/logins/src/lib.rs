@@ -1,5 +1,6 @@
-//! Platforms such as GitHub Actions give each job a token that says who it is (OpenID Connect, Kubernetes, SPIFFE). This
-//! crate reads such tokens, and the keys that sign them. Whether a token lets its job in is decided in `node/custody/`.
+//! Identity providers such as GitHub Actions give each job a token that identifies it (OpenID Connect, Kubernetes,
+//! SPIFFE). This crate parses such tokens and the keys that sign them. `node/custody/` decides whether a token admits
+//! its job.
 //!
 //! It is pure: no IO, no clock, no randomness.
 #![forbid(unsafe_code)]

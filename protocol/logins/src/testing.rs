@@ -1,24 +1,24 @@
-//! A platform for tests.
+//! An OIDC issuer for tests.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use symbolon_crypto::sign::SigningKey;
 use symbolon_wire::v1;
 
-/// A key with which a platform signs tokens.
+/// A key with which a test issuer signs tokens.
 pub struct PlatformKey {
     id: String,
     key: SigningKey,
 }
 
 impl PlatformKey {
-    /// The key with this id.
+    /// Wraps a signing key with its key id.
     #[must_use]
     pub fn new(id: &str, key: SigningKey) -> Self {
         Self { id: id.to_owned(), key }
     }
 
-    /// The key set that a platform with only this key publishes.
+    /// Returns the key set that an issuer with only this key publishes.
     #[must_use]
     pub fn published(&self) -> String {
         let point = self.key.verifying_key().spki();
@@ -31,21 +31,21 @@ impl PlatformKey {
         )
     }
 
-    /// Its public half.
+    /// Returns the public key.
     #[must_use]
     pub fn public(&self) -> v1::IssuerKey {
         let keys = crate::keys::read(self.published().as_bytes()).expect("a key set");
         keys.into_iter().next().expect("one key")
     }
 
-    /// A token with this JSON as its content.
+    /// Returns a signed token with this JSON as its claims.
     #[must_use]
     pub fn token(&self, claims: &str) -> String {
         let header = format!(r#"{{"alg":"ES256","typ":"JWT","kid":"{}"}}"#, self.id);
         self.signed(&header, claims)
     }
 
-    /// The same with another header.
+    /// Returns a signed token with this header and these claims.
     #[must_use]
     pub fn signed(&self, header: &str, claims: &str) -> String {
         let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");

@@ -1,5 +1,5 @@
-//! Reads a signed token (RFC 7519). It reads strictly: if two readers understood a claim differently, a job could log in as
-//! another.
+//! Parses a signed JWT (RFC 7519). Parsing is strict: if two parsers understood a claim differently, a job could log in
+//! as another.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +12,10 @@ use serde::de::{Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use symbolon_wire::v1;
 
-/// Longest token, bytes. GitHub's have 2 KiB, Kubernetes' 1 KiB.
+/// Maximum size of a token, in bytes. GitHub's tokens have 2 KiB, and Kubernetes' have 1 KiB.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// The accepted signatures. All need a private key, so nodes can check tokens but cannot make them.
+/// The accepted signature algorithms. All are asymmetric, so nodes can verify tokens but cannot forge them.
 const ALGORITHMS: [(&str, Algorithm); 9] = [
     ("RS256", Algorithm::RS256),
     ("RS384", Algorithm::RS384),
@@ -28,51 +28,52 @@ const ALGORITHMS: [(&str, Algorithm); 9] = [
     ("EdDSA", Algorithm::EdDSA),
 ];
 
-/// Why a token cannot be read.
+/// The reason why a token cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// Larger than any token.
+    /// The token exceeds the size limit.
     #[error("it has {0} bytes; at most {TOKEN_BYTES_MAX} are allowed")]
     TooLong(usize),
-    /// Not three parts.
+    /// The token does not have three dot-separated parts.
     #[error("it is no token: it has not three parts, with dots between them")]
     Parts,
-    /// A part is not in base64, or a part that is no JSON object. Two claims of one name count as none.
+    /// A part is not valid base64, is not a JSON object, or contains the same name twice.
     #[error("{0} is no JSON object, or names a claim twice")]
     Form(&'static str),
-    /// Signed in a way that is not accepted.
+    /// The token is signed with an algorithm that is not accepted.
     #[error("it is signed with {0}; only public-key signatures count: RS256, ES256, EdDSA and their like")]
     Algorithm(String),
-    /// It demands something that this build does not know.
+    /// The header has `crit`, which requires extensions that this build does not support.
     #[error("its header has 'crit', whose demands this build does not know")]
     Critical,
     /// A claim is missing, or has another type.
     #[error("the claim '{name}' {what}")]
     Claim {
-        /// The claim.
+        /// The claim's name.
         name: &'static str,
-        /// What is wrong.
+        /// The description of the problem.
         what: &'static str,
     },
 }
 
-/// A token whose signature is not checked yet.
+/// A parsed JWT whose signature has not been verified yet.
 pub struct Token<'a> {
     text: &'a str,
     algorithm: Algorithm,
     key_id: String,
-    /// `iss`.
+    /// The issuer, from the `iss` claim.
     pub issuer: String,
-    /// `aud`: the only one.
+    /// The single audience, from the `aud` claim.
     pub audience: String,
-    /// `exp`, s since 1970.
+    /// The expiry time (`exp`), in seconds since 1970.
     pub expires_s: u64,
-    /// `iat`, s since 1970.
+    /// The time of issue (`iat`), in seconds since 1970.
     pub issued_s: u64,
-    /// `nbf`, s since 1970, if it has one.
+    /// The start of validity (`nbf`), in seconds since 1970, if the token has one.
     pub not_before_s: Option<u64>,
-    /// All claims whose values are texts, numbers or true and false, by name. Those in an object are named like a path:
-    /// `kubernetes.io/namespace`. Each text in a list is a claim of its own, `groups[deployers]`, with the value `true`.
+    /// All claims whose values are strings, numbers or booleans, by name. Claims in an object are named like a path:
+    /// `kubernetes.io/namespace`. Each string in a list is a claim of its own, `groups[deployers]`, with the value
+    /// `true`.
     pub claims: BTreeMap<String, String>,
 }
 
@@ -85,7 +86,7 @@ impl fmt::Debug for Token<'_> {
 }
 
 impl<'a> Token<'a> {
-    /// Reads a token; spaces around it do not count.
+    /// Parses a token, ignoring surrounding whitespace.
     ///
     /// # Errors
     /// [`BadToken`].
@@ -98,13 +99,13 @@ impl<'a> Token<'a> {
         let [header, claims, _signature] = parts.as_slice() else {
             return Err(BadToken::Parts);
         };
-        let (header, claims) = (object(header, "its header")?, object(claims, "its content")?);
+        let (header, claims) = (decode_object(header, "its header")?, decode_object(claims, "its content")?);
         if header.contains_key("crit") {
             return Err(BadToken::Critical);
         }
-        let named = header.get("alg").and_then(Claim::text).unwrap_or_default();
-        let algorithm = ALGORITHMS.iter().find(|(name, _)| *name == named);
-        let (_, algorithm) = algorithm.ok_or_else(|| BadToken::Algorithm(named.chars().take(16).collect()))?;
+        let algorithm_name = header.get("alg").and_then(Claim::text).unwrap_or_default();
+        let algorithm = ALGORITHMS.iter().find(|(name, _)| *name == algorithm_name);
+        let (_, algorithm) = algorithm.ok_or_else(|| BadToken::Algorithm(algorithm_name.chars().take(16).collect()))?;
         let time = |name| match claims.get(name) {
             None => Ok(None),
             Some(Claim::Number(seconds)) => Ok(Some(*seconds)),
@@ -125,12 +126,12 @@ impl<'a> Token<'a> {
                 what: "is no text",
             }),
         };
-        let mut plain = BTreeMap::new();
-        if !flatten("", &claims, &mut plain) {
+        let mut flat_claims = BTreeMap::new();
+        if !flatten("", &claims, &mut flat_claims) {
             return Err(BadToken::Form("its content"));
         }
         let subject = text_of("sub")?;
-        // Tokens of SPIFFE need no issuer: it is the trust domain.
+        // SPIFFE tokens need no `iss`: their issuer is the trust domain.
         let domain = subject
             .strip_prefix("spiffe://")
             .and_then(|rest| rest.split('/').next());
@@ -147,17 +148,17 @@ impl<'a> Token<'a> {
             expires_s: time("exp")?.ok_or(missing("exp"))?,
             issued_s: time("iat")?.ok_or(missing("iat"))?,
             not_before_s: time("nbf")?,
-            claims: plain,
+            claims: flat_claims,
         })
     }
 
-    /// Whether it names this key, or none at all.
+    /// Returns whether the token's header names this key, or no key at all.
     #[must_use]
     pub fn may_be_signed_by(&self, key: &v1::IssuerKey) -> bool {
         self.key_id.is_empty() || self.key_id == key.id
     }
 
-    /// Whether this key has signed it.
+    /// Returns whether the token has a valid signature by this key.
     #[must_use]
     pub fn is_signed_by(&self, key: &v1::IssuerKey) -> bool {
         let Some(key) = decoding_key(&key.jwk) else {
@@ -171,27 +172,27 @@ impl<'a> Token<'a> {
     }
 }
 
-/// The key in this JSON, if it can check signatures.
+/// Parses a JWK, and returns its key if it can verify signatures.
 pub(crate) fn decoding_key(jwk: &str) -> Option<DecodingKey> {
     let jwk: Jwk = serde_json::from_str(jwk).ok()?;
     DecodingKey::from_jwk(&jwk).ok()
 }
 
-/// The one audience. Kubernetes and SPIFFE write it as a list.
+/// Returns the token's only audience. Kubernetes and SPIFFE write it as a list.
 fn only_audience(claims: &BTreeMap<String, Claim>) -> Result<String, BadToken> {
-    let wrong = |what| BadToken::Claim { name: "aud", what };
-    let found = claims.get("aud").ok_or(wrong("is missing"))?;
-    let only = match found {
-        Claim::List(all) => match all.as_slice() {
+    let invalid = |what| BadToken::Claim { name: "aud", what };
+    let audience = claims.get("aud").ok_or(invalid("is missing"))?;
+    let only = match audience {
+        Claim::List(audiences) => match audiences.as_slice() {
             [only] => only,
-            _ => return Err(wrong("names not exactly one audience")),
+            _ => return Err(invalid("names not exactly one audience")),
         },
-        one => one,
+        single => single,
     };
-    only.text().map(str::to_owned).ok_or(wrong("is no text"))
+    only.text().map(str::to_owned).ok_or(invalid("is no text"))
 }
 
-fn object(part: &str, what: &'static str) -> Result<BTreeMap<String, Claim>, BadToken> {
+fn decode_object(part: &str, what: &'static str) -> Result<BTreeMap<String, Claim>, BadToken> {
     let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| BadToken::Form(what))?;
     match serde_json::from_slice(&bytes) {
         Ok(Claim::Object(claims)) => Ok(claims),
@@ -199,8 +200,8 @@ fn object(part: &str, what: &'static str) -> Result<BTreeMap<String, Claim>, Bad
     }
 }
 
-/// Collects plain values. `false` if two of them get one name.
-fn flatten(above: &str, claims: &BTreeMap<String, Claim>, into: &mut BTreeMap<String, String>) -> bool {
+/// Flattens nested claims into `output`. Returns `false` if two values get the same name.
+fn flatten(above: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap<String, String>) -> bool {
     claims.iter().all(|(name, claim)| {
         let name = match above {
             "" => name.clone(),
@@ -209,29 +210,29 @@ fn flatten(above: &str, claims: &BTreeMap<String, Claim>, into: &mut BTreeMap<St
         let text = match claim {
             Claim::Text(text) => text.clone(),
             Claim::Number(number) => number.to_string(),
-            Claim::Truth(truth) => truth.to_string(),
-            Claim::Object(within) => return flatten(&name, within, into),
+            Claim::Bool(flag) => flag.to_string(),
+            Claim::Object(nested) => return flatten(&name, nested, output),
             // A tag holds one value, so each member of a list gets its own: `groups[deployers]`.
             Claim::List(members) if name != "aud" => {
                 for member in members.iter().filter_map(Claim::text) {
-                    into.entry(format!("{name}[{member}]"))
+                    output.entry(format!("{name}[{member}]"))
                         .or_insert_with(|| true.to_string());
                 }
                 return true;
             }
             Claim::List(_) | Claim::Other => return true,
         };
-        into.insert(name, text).is_none()
+        output.insert(name, text).is_none()
     })
 }
 
-/// A JSON value. An object that has a name twice is refused.
+/// A JSON value. An object with a duplicate name is rejected.
 #[derive(Debug, Clone, PartialEq)]
 enum Claim {
     Text(String),
-    /// Not negative; without its fraction.
+    /// A non-negative number, without its fraction.
     Number(u64),
-    Truth(bool),
+    Bool(bool),
     List(Vec<Claim>),
     Object(BTreeMap<String, Claim>),
     /// Null, or a negative number.
@@ -248,14 +249,14 @@ impl Claim {
 }
 
 impl<'de> Deserialize<'de> for Claim {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reading)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(ClaimVisitor)
     }
 }
 
-struct Reading;
+struct ClaimVisitor;
 
-impl<'de> Visitor<'de> for Reading {
+impl<'de> Visitor<'de> for ClaimVisitor {
     type Value = Claim;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -287,8 +288,8 @@ impl<'de> Visitor<'de> for Reading {
         })
     }
 
-    fn visit_bool<E>(self, truth: bool) -> Result<Claim, E> {
-        Ok(Claim::Truth(truth))
+    fn visit_bool<E>(self, flag: bool) -> Result<Claim, E> {
+        Ok(Claim::Bool(flag))
     }
 
     fn visit_unit<E>(self) -> Result<Claim, E> {
@@ -306,10 +307,10 @@ impl<'de> Visitor<'de> for Reading {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Claim, A::Error> {
         let mut object = BTreeMap::new();
         while let Some((name, value)) = map.next_entry::<String, Claim>()? {
-            let twice = object.insert(name, value).is_some();
+            let is_duplicate = object.insert(name, value).is_some();
             #[cfg(feature = "sabotage")]
-            let twice = twice && !symbolon_sabotage::Bug::ClaimTwice.on();
-            if twice {
+            let is_duplicate = is_duplicate && !symbolon_sabotage::Bug::ClaimTwice.on();
+            if is_duplicate {
                 return Err(A::Error::custom("a name comes twice"));
             }
         }

@@ -1,10 +1,10 @@
-//! What keeps a policy from applying, where that can be said in words: that it has ended, or a claim of a job's token. The
-//! job's author has to know: from outside, two refused jobs look alike.
+//! Explains why a policy does not apply, where that is possible: it has expired, or a claim of a job's OIDC token does
+//! not match. The job's author needs this, because two denied jobs look alike from the outside.
 
 use cedar_policy_core::ast::{BinaryOp, Expr, ExprKind, Literal, Var};
 
-/// Since when `expression`, which demands `context.logTime < …`, holds no more.
-pub(crate) fn ended(expression: &Expr, log_time_ms: u64) -> Option<String> {
+/// Describes how long ago a policy expired, if `expression` requires `context.logTime < …` and that no longer holds.
+pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let ExprKind::BinaryApp {
             op: BinaryOp::Less,
@@ -30,18 +30,18 @@ pub(crate) fn ended(expression: &Expr, log_time_ms: u64) -> Option<String> {
     })
 }
 
-/// The first claim that `expression` compares with another value than the job has, and what it says of it.
-pub(crate) fn mismatch(expression: &Expr, claims: &[(String, String)]) -> Option<String> {
+/// Describes the first claim for which `expression` requires another value than the job has.
+pub(crate) fn describe_claim_mismatch(expression: &Expr, claims: &[(String, String)]) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let found = |name: &str| claims.iter().find(|(claim, _)| claim == name).map(|(_, found)| found);
-        let (name, wanted, fits) = match part.expr_kind() {
+        let (name, wanted, is_match) = match part.expr_kind() {
             ExprKind::BinaryApp {
                 op: BinaryOp::Eq,
                 arg1,
                 arg2,
             } => {
-                let asked = claim(arg1).zip(literal(arg2));
-                let (name, wanted) = asked.or_else(|| claim(arg2).zip(literal(arg1)))?;
+                let comparison = claim(arg1).zip(literal(arg2));
+                let (name, wanted) = comparison.or_else(|| claim(arg2).zip(literal(arg1)))?;
                 (
                     name,
                     wanted.to_owned(),
@@ -50,13 +50,13 @@ pub(crate) fn mismatch(expression: &Expr, claims: &[(String, String)]) -> Option
             }
             ExprKind::Like { expr, pattern } => {
                 let name = claim(expr)?;
-                let fits = found(name).is_some_and(|found| pattern.wildcard_match(found));
-                (name, pattern.to_string(), fits)
+                let is_match = found(name).is_some_and(|found| pattern.wildcard_match(found));
+                (name, pattern.to_string(), is_match)
             }
             _ => return None,
         };
         match found(name) {
-            _ if fits => None,
+            _ if is_match => None,
             Some(found) => Some(format!("the job's {name} is {found}, not {wanted}")),
             None if claims.iter().any(|(claim, _)| claim.starts_with(&format!("{name}["))) => {
                 Some(format!("the job's list {name} lacks {wanted}"))
@@ -66,13 +66,13 @@ pub(crate) fn mismatch(expression: &Expr, claims: &[(String, String)]) -> Option
     })
 }
 
-/// The claim in `principal.getTag("claim")`.
-fn claim(asked: &Expr) -> Option<&str> {
+/// Returns the name of the claim in `principal.getTag("claim")`.
+fn claim(expression: &Expr) -> Option<&str> {
     let ExprKind::BinaryApp {
         op: BinaryOp::GetTag,
         arg1,
         arg2,
-    } = asked.expr_kind()
+    } = expression.expr_kind()
     else {
         return None;
     };

@@ -23,9 +23,9 @@ use crate::limits::{
     POLICIES_MAX, POLICY_ID_BYTES_MAX, POLICY_NOTE_BYTES_MAX, RISK_MAX, SET_BYTES_MAX, SOURCE_BYTES_MAX,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
-use crate::needs::Needs;
-use crate::place::{Lines, SourcePosition};
-use crate::request::{Action, check_path, is_name};
+use crate::needs::AttributeSet;
+use crate::place::{LineIndex, SourcePosition};
+use crate::request::{Action, check_path, is_valid_name};
 use crate::scan::{ScanError, Statement, is_deceptive, statements};
 use crate::schema::{EntityKind, Vocabulary};
 use crate::set::Source;
@@ -35,21 +35,21 @@ use crate::set::Source;
 const DEREFERENCE_LEVEL: u32 = 1;
 
 /// A policy that has passed every check.
-pub(crate) struct Checked {
+pub(crate) struct CheckedPolicy {
     pub(crate) policy: Policy,
     /// Scope and condition as one expression, built once instead of for each request.
     pub(crate) expression: Expr,
-    pub(crate) needs: Needs,
+    pub(crate) needs: AttributeSet,
     pub(crate) reference: PolicyRef,
-    /// Its `@points`, if it is a rule of risk.
+    /// The policy's `@points`, if it is a risk rule.
     pub(crate) points: Option<u32>,
-    /// Its `@alert`; its id, if that has no text.
+    /// The text of the policy's `@alert`, or the policy's id if that annotation has no usable text.
     pub(crate) alert: Option<Arc<str>>,
     place: SourcePosition,
 }
 
-impl Checked {
-    /// Its position in the source.
+impl CheckedPolicy {
+    /// Returns the policy's position in its source.
     pub(crate) fn place(&self) -> &SourcePosition {
         &self.place
     }
@@ -59,7 +59,7 @@ impl Checked {
 #[derive(Clone)]
 pub(crate) struct CheckedSource {
     text_hash: [u8; 32],
-    pub(crate) policies: Vec<Arc<Checked>>,
+    pub(crate) policies: Vec<Arc<CheckedPolicy>>,
 }
 
 impl CheckedSource {
@@ -77,10 +77,10 @@ fn text_hash(name: &str, text: &str) -> [u8; 32] {
 pub(crate) type CheckedSources = BTreeMap<String, CheckedSource>;
 
 /// A parsed policy, with the data needed to locate problems in it.
-struct Parsed<'a> {
-    checked: Arc<Checked>,
-    lines: &'a Lines<'a>,
-    /// Byte offset of its text in its source.
+struct ParsedPolicy<'a> {
+    checked: Arc<CheckedPolicy>,
+    lines: &'a LineIndex<'a>,
+    /// The byte offset of the policy's text in its source.
     start: usize,
 }
 
@@ -90,13 +90,13 @@ pub(crate) fn check(
     known: &CheckedSources,
     vocabulary: Vocabulary,
 ) -> Result<CheckedSources, CompileError> {
-    let lines: Vec<Lines<'_>> = ordered
+    let lines: Vec<LineIndex<'_>> = ordered
         .iter()
-        .map(|source| Lines::new(&source.name, &source.text))
+        .map(|source| LineIndex::new(&source.name, &source.text))
         .collect();
-    let mut all = CheckedSources::new();
+    let mut checked_sources = CheckedSources::new();
     let mut count = 0;
-    let mut fresh: Vec<Parsed<'_>> = Vec::new();
+    let mut newly_parsed: Vec<ParsedPolicy<'_>> = Vec::new();
     let mut problems = Vec::new();
     for (source, lines) in ordered.iter().zip(&lines) {
         let text_hash = text_hash(&source.name, &source.text);
@@ -115,7 +115,7 @@ pub(crate) fn check(
                 }
                 let parsed = parse(lines, &statements, &mut problems)?;
                 let policies = parsed.iter().map(|parsed| Arc::clone(&parsed.checked)).collect();
-                fresh.extend(parsed);
+                newly_parsed.extend(parsed);
                 CheckedSource { text_hash, policies }
             }
         };
@@ -124,13 +124,13 @@ pub(crate) fn check(
                 file: source.name.clone(),
             });
         }
-        all.insert(source.name.clone(), checked);
+        checked_sources.insert(source.name.clone(), checked);
     }
     if let Some(problems) = Problems::new(problems) {
         return Err(CompileError::Syntax(problems));
     }
-    check_ids(&all)?;
-    for policy in &fresh {
+    check_ids(&checked_sources)?;
+    for policy in &newly_parsed {
         check_literals(&policy.checked)?;
         if vocabulary >= Vocabulary::FromLevel9 {
             check_points(&policy.checked)?;
@@ -138,15 +138,15 @@ pub(crate) fn check(
         if vocabulary == Vocabulary::FromLevel6
             || vocabulary > Vocabulary::FromLevel6 && policy.checked.points.is_none()
         {
-            check_jobs(&policy.checked)?;
+            check_not_all_jobs(&policy.checked)?;
         }
     }
-    validate(&fresh, vocabulary)?;
-    Ok(all)
+    validate(&newly_parsed, vocabulary)?;
+    Ok(checked_sources)
 }
 
 /// Checks the sizes and names of the sources, and orders them by name.
-pub(crate) fn in_order(sources: &[Source]) -> Result<Vec<&Source>, CompileError> {
+pub(crate) fn check_and_sort_sources(sources: &[Source]) -> Result<Vec<&Source>, CompileError> {
     if sources.len() > SOURCES_MAX {
         return Err(CompileError::SourcesTooMany { count: sources.len() });
     }
@@ -186,7 +186,7 @@ pub(crate) fn in_order(sources: &[Source]) -> Result<Vec<&Source>, CompileError>
     Ok(ordered)
 }
 
-fn scan<'a>(lines: &Lines<'a>) -> Result<Vec<Statement<'a>>, CompileError> {
+fn scan<'a>(lines: &LineIndex<'a>) -> Result<Vec<Statement<'a>>, CompileError> {
     statements(lines.text()).map_err(|error| match error {
         ScanError::Deceptive { at, character } => CompileError::DeceptiveCharacter {
             place: lines.place(at),
@@ -200,16 +200,16 @@ fn scan<'a>(lines: &Lines<'a>) -> Result<Vec<Statement<'a>>, CompileError> {
 
 /// Parses the statements. Adds Cedar's errors to `problems`.
 fn parse<'a>(
-    lines: &'a Lines<'a>,
+    lines: &'a LineIndex<'a>,
     statements: &[Statement<'_>],
     problems: &mut Vec<Problem>,
-) -> Result<Vec<Parsed<'a>>, CompileError> {
+) -> Result<Vec<ParsedPolicy<'a>>, CompileError> {
     let mut parsed = Vec::with_capacity(statements.len());
     for (index, Statement { text, start }) in statements.iter().enumerate() {
         match Policy::parse(None, text) {
             Ok(policy) => {
-                let checked = Arc::new(named(policy, index + 1, lines.place(*start))?);
-                parsed.push(Parsed {
+                let checked = Arc::new(build_checked_policy(policy, index + 1, lines.place(*start))?);
+                parsed.push(ParsedPolicy {
                     checked,
                     lines,
                     start: *start,
@@ -221,11 +221,11 @@ fn parse<'a>(
     Ok(parsed)
 }
 
-/// Gives a policy its id: its `@id`, or one made from its file and number.
-fn named(policy: Policy, number: usize, place: SourcePosition) -> Result<Checked, CompileError> {
-    let id = line_of_text(&policy, "id", POLICY_ID_BYTES_MAX, &place)?
+/// Reads a policy's annotations and assigns its id: its `@id`, or one made from its file and number.
+fn build_checked_policy(policy: Policy, number: usize, place: SourcePosition) -> Result<CheckedPolicy, CompileError> {
+    let id = annotation_text(&policy, "id", POLICY_ID_BYTES_MAX, &place)?
         .unwrap_or_else(|| Arc::from(format!("{}#{number}", place.file)));
-    let note = line_of_text(&policy, "note", POLICY_NOTE_BYTES_MAX, &place)?;
+    let note = annotation_text(&policy, "note", POLICY_NOTE_BYTES_MAX, &place)?;
     let effect = match policy.effect() {
         cedar_policy::Effect::Permit => Effect::Permit,
         cedar_policy::Effect::Forbid => Effect::Forbid,
@@ -239,25 +239,26 @@ fn named(policy: Policy, number: usize, place: SourcePosition) -> Result<Checked
         note,
     };
     let expression = policy.as_ref().condition();
-    let is_of_risk =
+    let is_risk_rule =
         effect == Effect::Permit && matches!(policy.action_constraint(), ActionConstraint::Eq(uid) if is_risk(&uid));
     let points = policy.annotation("points").and_then(|text| text.parse().ok());
     // Earlier builds accept any text there.
-    let alert = line_of_text(&policy, "alert", POLICY_NOTE_BYTES_MAX, &place)
+    let alert = annotation_text(&policy, "alert", POLICY_NOTE_BYTES_MAX, &place)
         .unwrap_or_else(|_| Some(Arc::clone(&reference.id)));
-    Ok(Checked {
-        points: points.filter(|points| is_of_risk && (1..=RISK_MAX).contains(points)),
+    Ok(CheckedPolicy {
+        points: points.filter(|points| is_risk_rule && (1..=RISK_MAX).contains(points)),
         alert,
         policy,
-        needs: Needs::of(&expression),
+        needs: AttributeSet::of(&expression),
         expression,
         reference,
         place,
     })
 }
 
-/// The value of an annotation that explanations show, if the policy has it.
-fn line_of_text(
+/// Returns the value of an annotation that explanations show, if the policy has it. It must be a single line of limited
+/// length.
+fn annotation_text(
     policy: &Policy,
     annotation: &'static str,
     bytes_max: usize,
@@ -274,9 +275,9 @@ fn line_of_text(
     }
 }
 
-fn check_ids(all: &CheckedSources) -> Result<(), CompileError> {
-    let mut seen: HashMap<String, &Checked> = HashMap::new();
-    for policy in all.values().flat_map(|source| &source.policies) {
+fn check_ids(sources: &CheckedSources) -> Result<(), CompileError> {
+    let mut seen: HashMap<String, &CheckedPolicy> = HashMap::new();
+    for policy in sources.values().flat_map(|source| &source.policies) {
         let id = &policy.reference.id;
         if let Some(first) = seen.insert(id.to_lowercase(), policy) {
             return Err(CompileError::IdDuplicate {
@@ -291,7 +292,7 @@ fn check_ids(all: &CheckedSources) -> Result<(), CompileError> {
 
 /// Refuses entities that no request can contain, above all folders with a trailing slash or a wildcard: a `forbid` on
 /// one would protect nothing.
-fn check_literals(checked: &Checked) -> Result<(), CompileError> {
+fn check_literals(checked: &CheckedPolicy) -> Result<(), CompileError> {
     for uid in checked.policy.entity_literals() {
         let id = uid.id().unescaped();
         match EntityKind::of(uid.type_name()) {
@@ -307,7 +308,7 @@ fn check_literals(checked: &Checked) -> Result<(), CompileError> {
                     defect,
                 });
             }
-            Some(_) if !is_name(id) => {
+            Some(_) if !is_valid_name(id) => {
                 return Err(CompileError::ImpossibleName {
                     place: checked.place.clone(),
                     entity: uid.to_string(),
@@ -324,15 +325,15 @@ fn is_risk(uid: &EntityUid) -> bool {
     uid.type_name().basename() == "Action" && uid.id().unescaped() == Action::Risk.name()
 }
 
-/// Refuses a rule of risk that would add nothing, and one that would permit something.
-fn check_points(checked: &Checked) -> Result<(), CompileError> {
-    let is_meant = checked.policy.annotation("points").is_some()
+/// Rejects a risk rule that would add no points, and one that would permit something.
+fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
+    let is_meant_as_risk_rule = checked.policy.annotation("points").is_some()
         || match checked.policy.action_constraint() {
             ActionConstraint::Any => false,
             ActionConstraint::Eq(uid) => is_risk(&uid),
             ActionConstraint::In(uids) => uids.iter().any(is_risk),
         };
-    match is_meant && checked.points.is_none() {
+    match is_meant_as_risk_rule && checked.points.is_none() {
         true => Err(CompileError::Points {
             place: checked.place.clone(),
         }),
@@ -340,8 +341,8 @@ fn check_points(checked: &Checked) -> Result<(), CompileError> {
     }
 }
 
-/// Refuses a `permit` for all jobs: anybody can start one on a public platform.
-fn check_jobs(checked: &Checked) -> Result<(), CompileError> {
+/// Rejects a `permit` for all jobs, because anybody can start a job on a public CI platform.
+fn check_not_all_jobs(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let scope = checked.policy.principal_constraint();
     let all_jobs = matches!(&scope, PrincipalConstraint::Is(kind) if EntityKind::of(kind) == Some(EntityKind::Job));
     match all_jobs && checked.reference.effect == Effect::Permit {
@@ -352,31 +353,31 @@ fn check_jobs(checked: &Checked) -> Result<(), CompileError> {
     }
 }
 
-fn validate(parsed: &[Parsed<'_>], vocabulary: Vocabulary) -> Result<(), CompileError> {
-    let mut all = CedarSet::new();
+fn validate(parsed: &[ParsedPolicy<'_>], vocabulary: Vocabulary) -> Result<(), CompileError> {
+    let mut cedar_set = CedarSet::new();
     let mut by_id = HashMap::new();
     let mut problems = Vec::new();
     for policy in parsed {
         by_id.insert(&*policy.checked.reference.id, policy);
-        if let Err(error) = all.add(policy.checked.policy.clone()) {
+        if let Err(error) = cedar_set.add(policy.checked.policy.clone()) {
             problems.push(problem(&error, policy.lines, policy.start));
         }
     }
     let validator = vocabulary.validator();
-    let result = validator.validate_with_level(&all, ValidationMode::Strict, DEREFERENCE_LEVEL);
+    let result = validator.validate_with_level(&cedar_set, ValidationMode::Strict, DEREFERENCE_LEVEL);
     // An invalid policy often causes warnings as well, so they are reported only if there is no error.
-    let mut found: Vec<(&PolicyId, &dyn Diagnostic)> = result
+    let mut diagnostics: Vec<(&PolicyId, &dyn Diagnostic)> = result
         .validation_errors()
         .map(|error| (error.policy_id(), error as &dyn Diagnostic))
         .collect();
-    if found.is_empty() {
-        found.extend(
+    if diagnostics.is_empty() {
+        diagnostics.extend(
             result
                 .validation_warnings()
                 .map(|warning| (warning.policy_id(), warning as &dyn Diagnostic)),
         );
     }
-    for (id, diagnostic) in found {
+    for (id, diagnostic) in diagnostics {
         let id: &str = id.as_ref();
         // Cedar can only name policies that were added above. The fallback ensures that no problem is lost even so.
         if let Some(policy) = by_id.get(id).copied().or(parsed.first()) {
@@ -386,8 +387,9 @@ fn validate(parsed: &[Parsed<'_>], vocabulary: Vocabulary) -> Result<(), Compile
     Problems::new(problems).map_or(Ok(()), |problems| Err(CompileError::Invalid(problems)))
 }
 
-/// Cedar's message with its position; the beginning of the policy if Cedar gives none.
-fn problem(diagnostic: &dyn Diagnostic, lines: &Lines<'_>, start: usize) -> Problem {
+/// Converts a Cedar diagnostic to a problem with its position, which is the beginning of the policy if Cedar gives
+/// none.
+fn problem(diagnostic: &dyn Diagnostic, lines: &LineIndex<'_>, start: usize) -> Problem {
     let offset = diagnostic
         .labels()
         .and_then(|mut labels| labels.next())

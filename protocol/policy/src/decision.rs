@@ -24,18 +24,19 @@ impl fmt::Display for Effect {
     }
 }
 
-/// Tells people where to find a policy. Cheap to clone. Shown as `forbid "office-hours"  policies/billing.cedar:14`.
+/// A reference that tells people where to find a policy. It is cheap to clone, and is displayed as
+/// `forbid "office-hours"  policies/billing.cedar:14`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRef {
-    /// Its `@id`, or `<file>#<number in the file, from 1>`. Unique in its set.
+    /// The policy's `@id`, or `<file>#<number in the file, from 1>`. It is unique in its set.
     pub id: Arc<str>,
-    /// Its source's name.
+    /// The name of the policy's source file.
     pub file: Arc<str>,
-    /// The line on which it begins, from 1.
+    /// The line on which the policy begins, starting at 1.
     pub line: u32,
     /// Whether it permits or forbids.
     pub effect: Effect,
-    /// Its `@note`: a text from its author for the people whom it affects.
+    /// The policy's `@note`: a text from its author for the people whom it affects.
     pub note: Option<Arc<str>>,
 }
 
@@ -58,7 +59,7 @@ pub enum Reason {
     NoPolicy,
 }
 
-/// What went wrong in a decision.
+/// An error that occurred while a request was decided.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecisionError {
     /// A policy whose scope matches could not be evaluated.
@@ -66,10 +67,10 @@ pub enum DecisionError {
     Policy {
         /// The policy.
         policy: PolicyRef,
-        /// Why, in Cedar's words.
+        /// Cedar's error message.
         message: String,
     },
-    /// An operator has taken this right away, in these words; no policy was evaluated.
+    /// An operator has suspended this access, as the text describes. No policy was evaluated.
     #[error("{0}")]
     Suspended(String),
     /// The request is malformed; no policy was evaluated.
@@ -78,7 +79,7 @@ pub enum DecisionError {
     /// Cedar rejected the request. This is a bug in this crate.
     #[error("the request could not be put to Cedar: {message}")]
     Build {
-        /// Why, in Cedar's words.
+        /// Cedar's error message.
         message: String,
     },
 }
@@ -92,12 +93,13 @@ pub struct NearMiss {
     pub miss: Miss,
 }
 
-/// What kept a policy from applying.
+/// The reason why a policy did not apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Miss {
-    /// Its scope matches, but its `when` or `unless` condition is not met.
+    /// The scope matches, but the `when` or `unless` condition is not met.
     Condition,
-    /// The same, and the reason: it has ended, or a claim of a job's token.
+    /// The condition is not met, for this known reason: the policy has expired, or a claim of a job's token does not
+    /// match.
     Because(String),
     /// Principal and action match, but it is for another resource, described here for people.
     Resource(String),
@@ -119,38 +121,38 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// Whether the request is allowed.
+    /// Returns whether the request is allowed.
     #[must_use]
     pub fn allowed(&self) -> bool {
         self.reason == Reason::Allowed
     }
 
-    /// The reason for the decision.
+    /// Returns the reason for the decision.
     #[must_use]
     pub fn reason(&self) -> Reason {
         self.reason
     }
 
-    /// The policies that decided, in the order of files and lines: those that forbid if any does, else those that permit
-    /// if the request is allowed, else none.
+    /// Returns the policies that determined the decision, in the order of files and lines: the forbidding ones if there
+    /// are any, the permitting ones if the request is allowed, and otherwise none.
     #[must_use]
     pub fn determining(&self) -> &[PolicyRef] {
         &self.determining
     }
 
-    /// The rules of risk that apply, with their points.
+    /// Returns the risk rules that apply, with their points.
     #[must_use]
     pub fn risks(&self) -> &[(u32, PolicyRef)] {
         self.risks.as_deref().unwrap_or_default()
     }
 
-    /// `context.risk`, if a policy has used it.
+    /// Returns `context.risk`, if a policy has used it.
     #[must_use]
     pub fn risk(&self) -> Option<u32> {
         Some(RISK_MAX.min(self.risks.as_ref()?.iter().map(|(points, _)| points).sum()))
     }
 
-    /// `risk 35 of 100: night +15, new-data +20`, if there is any.
+    /// Describes the risk, such as `risk 35 of 100: night +15, new-data +20`, if it is above zero.
     #[must_use]
     pub fn risk_in_words(&self) -> Option<String> {
         let risk = self.risk().filter(|risk| *risk > 0)?;
@@ -161,41 +163,42 @@ impl Decision {
             .map(|(points, rule)| format!("{} +{points}", rule.id));
         Some(format!(
             "risk {risk} of {RISK_MAX}: {}",
-            Vec::from_iter(rules).join(", ")
+            rules.collect::<Vec<_>>().join(", ")
         ))
     }
 
-    /// The `@alert` of each policy that decided, and of each rule of risk that applies.
+    /// Returns the `@alert` of each determining policy, and of each risk rule that applies.
     #[must_use]
     pub fn alerts(&self) -> &[Arc<str>] {
         &self.alerts
     }
 
-    /// Whether approvals might change it.
+    /// Returns whether approvals might change the decision.
     #[must_use]
     pub fn heeds_approvals(&self) -> bool {
         self.heeds_approvals
     }
 
-    /// What failed. Any error denies the request.
+    /// Returns the errors that occurred. Any error denies the request.
     #[must_use]
     pub fn errors(&self) -> &[DecisionError] {
         &self.errors
     }
 
-    /// For [`Reason::NoPolicy`]: a few policies that nearly permitted the request, in a fixed order.
+    /// Returns a few policies that nearly permitted the request, in a fixed order. It is set only for
+    /// [`Reason::NoPolicy`].
     #[must_use]
     pub fn nearest(&self) -> &[NearMiss] {
         &self.nearest
     }
 
-    /// [`PolicySet::hash`](crate::PolicySet::hash) of the set that decided.
+    /// Returns the [`PolicySet::hash`](crate::PolicySet::hash) of the set that decided.
     #[must_use]
     pub fn set_hash(&self) -> &[u8; 32] {
         &self.set_hash
     }
 
-    /// SHA-256 over everything in the request that can affect the decision.
+    /// Returns the SHA-256 hash of everything in the request that can affect the decision.
     #[must_use]
     pub fn inputs_digest(&self) -> &[u8; 32] {
         &self.inputs_digest
@@ -208,13 +211,13 @@ impl Decision {
     /// ```
     #[must_use]
     pub fn explain(&self) -> Vec<String> {
-        let decided = self.determining.iter().map(|policy| match &policy.note {
+        let determining = self.determining.iter().map(|policy| match &policy.note {
             Some(note) => format!("{policy}   ({note})"),
             None => policy.to_string(),
         });
-        let failed = self.errors.iter().map(ToString::to_string);
-        let nothing = (self.reason == Reason::NoPolicy).then(|| "no policy permits it".to_owned());
-        let near = self
+        let errors = self.errors.iter().map(ToString::to_string);
+        let no_policy = (self.reason == Reason::NoPolicy).then(|| "no policy permits it".to_owned());
+        let near_misses = self
             .nearest
             .iter()
             .map(|NearMiss { policy, miss }| match (miss, &policy.note) {
@@ -223,11 +226,11 @@ impl Decision {
                 (Miss::Condition, Some(note)) => format!("nearest: {policy}   (its condition does not hold: {note})"),
                 (Miss::Condition, None) => format!("nearest: {policy}   (its condition does not hold)"),
             });
-        decided
-            .chain(failed)
-            .chain(nothing)
+        determining
+            .chain(errors)
+            .chain(no_policy)
             .chain(self.risk_in_words())
-            .chain(near)
+            .chain(near_misses)
             .collect()
     }
 }

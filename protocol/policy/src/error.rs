@@ -1,4 +1,4 @@
-//! Why a set of sources is refused, and where the cause is.
+//! Errors from compiling a set of policy sources, and their positions.
 
 use std::fmt;
 
@@ -12,18 +12,18 @@ use crate::request::PathDefect;
 /// Why sources cannot be compiled to a policy set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// `@points` and the action `risk` do not go together.
+    /// A policy uses `@points` or the action `risk`, but is not a valid risk rule.
     #[error(
         "{place}: a rule of risk is a `permit` with `action == Action::\"risk\"` and with @points from \"1\" to \"100\""
     )]
     Points {
-        /// The policy.
+        /// The policy's position.
         place: SourcePosition,
     },
     /// Too many sources.
     #[error("{count} sources; at most {SOURCES_MAX} make a set")]
     SourcesTooMany {
-        /// How many there are.
+        /// The number of sources.
         count: usize,
     },
     /// A source has an invalid name.
@@ -37,17 +37,17 @@ pub enum CompileError {
     /// Two sources have names that are equal, or differ only in case.
     #[error("the sources {first:?} and {second:?} have names that differ at most in case; rename one")]
     SourceDuplicate {
-        /// The one name.
+        /// The first of the two names.
         first: String,
-        /// The other.
+        /// The second of the two names.
         second: String,
     },
     /// One source is too long.
     #[error("{file} has {bytes} bytes; at most {SOURCE_BYTES_MAX} are allowed, so split it")]
     SourceTooLong {
-        /// Its name.
+        /// The source's name.
         file: String,
-        /// Its length.
+        /// The source's size in bytes.
         bytes: usize,
     },
     /// All sources together are too long.
@@ -65,9 +65,9 @@ pub enum CompileError {
     /// A character that is invisible or reorders text.
     #[error("{place}: the character U+{:04X} hides or reorders text; remove it", u32::from(*character))]
     DeceptiveCharacter {
-        /// Where.
+        /// The character's position.
         place: SourcePosition,
-        /// Which.
+        /// The offending character.
         character: char,
     },
     /// Brackets nested too deeply.
@@ -87,7 +87,7 @@ pub enum CompileError {
     /// A template; the log holds static policies only.
     #[error("{place}: a slot makes this a template; write the entity out")]
     Template {
-        /// The slot.
+        /// The position of the template slot.
         place: SourcePosition,
     },
     /// The text is not valid Cedar.
@@ -102,44 +102,44 @@ pub enum CompileError {
         "{place}: @{annotation} is empty, too long (@id {POLICY_ID_BYTES_MAX}, @note {POLICY_NOTE_BYTES_MAX} bytes), or has a hidden character"
     )]
     Annotation {
-        /// The policy.
+        /// The policy's position.
         place: SourcePosition,
-        /// `id` or `note`.
+        /// The annotation's name: `id` or `note`.
         annotation: &'static str,
     },
     /// Two policies have ids that are equal, or differ only in case.
     #[error("{second}: the policy {id:?} has, at most in case, the id of the one at {first}; rename one")]
     IdDuplicate {
-        /// The second's id.
+        /// The id of the second policy.
         id: String,
-        /// The one policy.
+        /// The position of the first policy.
         first: SourcePosition,
-        /// The other.
+        /// The position of the second policy.
         second: SourcePosition,
     },
     /// A policy names a secret or folder that cannot exist.
     #[error("{place}: {entity} can never be, so the policy would not do what it says: the path {defect}")]
     ImpossiblePath {
-        /// The policy.
+        /// The policy's position.
         place: SourcePosition,
         /// The entity, as written.
         entity: String,
         /// What is wrong with its path.
         defect: LiteralDefect,
     },
-    /// A `permit` for every job that any platform runs.
+    /// A `permit` applies to every job of any OIDC issuer.
     #[error(
         "{place}: this would let in every job of a platform, and anybody can start one; name whose: principal is Job in \
          Group::\"github:repository_id=1296269\" (symbolon allow writes such a policy)"
     )]
     AllJobs {
-        /// The policy.
+        /// The policy's position.
         place: SourcePosition,
     },
     /// A policy names a principal, group or tenant that cannot exist.
     #[error("{place}: {entity} can never be: its name is empty, too long or has a hidden character")]
     ImpossibleName {
-        /// The policy.
+        /// The policy's position.
         place: SourcePosition,
         /// The entity, as written.
         entity: String,
@@ -147,8 +147,8 @@ pub enum CompileError {
 }
 
 impl CompileError {
-    /// The message for records that must be identical on all nodes. It omits Cedar's help, which differs between
-    /// processes: among equally similar names, Cedar suggests the one that a hash map returns first.
+    /// Returns the message for records that must be identical on all nodes. It omits Cedar's help, which differs
+    /// between processes: among equally similar names, Cedar suggests the one that a hash map returns first.
     #[must_use]
     pub fn recorded(&self) -> String {
         match self {
@@ -157,7 +157,7 @@ impl CompileError {
         }
     }
 
-    /// A stable code for programs.
+    /// Returns a stable error code for programs.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
@@ -200,7 +200,7 @@ pub enum LiteralDefect {
     /// Not a canonical path.
     #[error("{0}")]
     Path(PathDefect),
-    /// It has a wildcard, which means nothing in names.
+    /// The path contains a `*`, but names do not support wildcards.
     #[error("has a `*`, which is no wildcard here; write `resource in Folder::\"…\"`")]
     Wildcard,
 }
@@ -209,34 +209,34 @@ pub enum LiteralDefect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems {
     listed: Vec<Problem>,
-    more: usize,
+    omitted: usize,
 }
 
 impl Problems {
-    /// `None` if there are none.
+    /// Sorts, deduplicates and truncates the problems. Returns `None` if there are none.
     pub(crate) fn new(mut problems: Vec<Problem>) -> Option<Self> {
         problems.sort();
         // Problems that differ only in their help count as one; otherwise the count would depend on the help.
         problems.dedup_by(|a, b| a.place == b.place && a.message == b.message);
-        let more = problems.len().saturating_sub(crate::limits::PROBLEMS_MAX);
+        let omitted = problems.len().saturating_sub(crate::limits::PROBLEMS_MAX);
         problems.truncate(crate::limits::PROBLEMS_MAX);
         if problems.is_empty() {
             None
         } else {
-            Some(Self { listed: problems, more })
+            Some(Self { listed: problems, omitted })
         }
     }
 
     fn without_help(&self) -> String {
-        let without = |problem: &Problem| Problem {
+        let strip_help = |problem: &Problem| Problem {
             help: None,
             ..problem.clone()
         };
-        let listed = self.listed.iter().map(without).collect();
+        let listed = self.listed.iter().map(strip_help).collect();
         Self { listed, ..*self }.to_string()
     }
 
-    /// The problems: at least one, and at most [`PROBLEMS_MAX`](crate::limits::PROBLEMS_MAX).
+    /// Iterates over the problems: at least one, and at most [`PROBLEMS_MAX`](crate::limits::PROBLEMS_MAX).
     pub fn iter(&self) -> impl Iterator<Item = &Problem> {
         self.listed.iter()
     }
@@ -250,8 +250,8 @@ impl fmt::Display for Problems {
             }
             write!(f, "{problem}")?;
         }
-        if self.more > 0 {
-            write!(f, "\n{} more", self.more)?;
+        if self.omitted > 0 {
+            write!(f, "\n{} more", self.omitted)?;
         }
         Ok(())
     }
@@ -260,9 +260,9 @@ impl fmt::Display for Problems {
 /// One problem that Cedar reports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Where.
+    /// The problem's position.
     pub place: SourcePosition,
-    /// What, in Cedar's words.
+    /// Cedar's error message.
     pub message: String,
     /// Cedar's advice, if it has any.
     pub help: Option<String>,

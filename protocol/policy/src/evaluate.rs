@@ -21,7 +21,7 @@ use cedar_policy_core::entities::{Entities, NoEntitiesSchema, TCComputation, err
 use cedar_policy_core::evaluator::{EvaluationError, Evaluator};
 use cedar_policy_core::extensions::Extensions;
 
-use crate::needs::{Attribute, Needs};
+use crate::needs::{Attribute, AttributeSet};
 use crate::request::{Action, Local, Request, Resource};
 use crate::schema::{EntityKind, action_uid};
 
@@ -58,7 +58,7 @@ impl PreparedRequest {
     ///
     /// # Errors
     /// [`BuildError`], for a request that has not been checked.
-    pub(crate) fn new(request: &Request<'_>, needs: Needs) -> Result<Self, BuildError> {
+    pub(crate) fn new(request: &Request<'_>, needs: AttributeSet) -> Result<Self, BuildError> {
         let principal = principal_entity(request, needs);
         let resource = resource_entity(&request.resource, needs);
         let known = |uid: &EntityUID| EntityUIDEntry::known(uid.clone(), None);
@@ -82,8 +82,8 @@ impl PreparedRequest {
         })
     }
 
-    /// Turns it into the same request for another action, which sees this risk.
-    pub(crate) fn turn_to(&mut self, action: Action, risk: u32) {
+    /// Changes the request's action, and sets `context.risk` to `risk`.
+    pub(crate) fn set_action_and_risk(&mut self, action: Action, risk: u32) {
         let mut context = self.request.context().cloned();
         if let Some(Context::Value(attributes)) = &mut context {
             Arc::make_mut(attributes).insert(Attribute::Risk.name().into(), number(risk.into()));
@@ -112,7 +112,7 @@ impl PreparedRequest {
     }
 }
 
-fn principal_entity(request: &Request<'_>, needs: Needs) -> Entity {
+fn principal_entity(request: &Request<'_>, needs: AttributeSet) -> Entity {
     let principal = &request.principal;
     let mut attributes = Vec::new();
     let mut add = |attribute: Attribute, value: &dyn Fn() -> Value| {
@@ -131,7 +131,7 @@ fn principal_entity(request: &Request<'_>, needs: Needs) -> Entity {
     Entity::new_with_attr_partial_value(uid, attributes, HashSet::new(), groups.collect(), tags)
 }
 
-fn resource_entity(resource: &Resource<'_>, needs: Needs) -> Entity {
+fn resource_entity(resource: &Resource<'_>, needs: AttributeSet) -> Entity {
     let (kind, id) = resource.entity();
     let path = match resource {
         Resource::Secret { path, .. } | Resource::Folder { path, .. } if needs.has(Attribute::Path) => {
@@ -143,7 +143,7 @@ fn resource_entity(resource: &Resource<'_>, needs: Needs) -> Entity {
     Entity::new_with_attr_partial_value(kind.uid(id), path, HashSet::new(), parents.collect(), [])
 }
 
-fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
+fn context(request: &Request<'_>, needs: AttributeSet) -> Result<Context, BuildError> {
     use Attribute::{
         Cas, ClientKey, LocalHour, LocalTime, LocalWeekday, LogHour, LogTime, LogWeekday, SourceAddress, SourceRegion,
         TlsGroup,
@@ -158,7 +158,7 @@ fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
     add(LogTime, &|| number(log_ms));
     add(LogHour, &|| number(hour(log_ms)));
     add(LogWeekday, &|| number(weekday(log_ms)));
-    if let Some(cas) = request.stated() {
+    if let Some(cas) = request.write_cas() {
         add(Cas, &|| Value::from(cas));
     }
     if let Some(Local {
@@ -167,7 +167,7 @@ fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
         region,
         tls_group,
         client_key,
-    }) = request.observed()
+    }) = request.local_context()
     {
         add(LocalTime, &|| number(time_ms));
         add(LocalHour, &|| number(hour(time_ms)));
@@ -191,7 +191,7 @@ fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
             }
             None => add(Attribute::Approvals, &|| number(rights.approvals.into())),
         }
-        if request.observed().is_some() {
+        if request.local_context().is_some() {
             add(Attribute::StatedPurpose, &|| Value::from(rights.purpose));
             add(Attribute::Platform, &|| {
                 Value::set_of_lits(rights.platform.iter().map(|group| group.as_str().into()), None)
@@ -202,17 +202,17 @@ fn context(request: &Request<'_>, needs: Needs) -> Result<Context, BuildError> {
     Ok(Context::Value(Arc::new(attributes)))
 }
 
-/// Hour of the day, UTC.
+/// Returns the hour of the day, in UTC.
 const fn hour(time_ms: u64) -> u64 {
     time_ms / HOUR_MS % 24
 }
 
-/// ISO 8601 day of the week, UTC. 1 January 1970 was a Thursday.
+/// Returns the ISO 8601 day of the week, in UTC. 1 January 1970 was a Thursday.
 const fn weekday(time_ms: u64) -> u64 {
     (time_ms / HOUR_MS / 24 + 3) % 7 + 1
 }
 
-/// `Request::check` has refused times that do not fit into an `i64`.
+/// Converts a number to a Cedar value. `Request::check` has already rejected times that do not fit into an `i64`.
 fn number(number: u64) -> Value {
     Value::from(i64::try_from(number).unwrap_or(i64::MAX))
 }

@@ -1,61 +1,65 @@
 //! Every limit of this crate, with its reason. Input that exceeds a limit is refused, never truncated.
 
-/// The highest risk; a greater sum of points counts as this.
+/// The highest risk score. A greater sum of points is capped at this value.
 pub const RISK_MAX: u32 = 100;
 
-/// Sources in one set. A source is a file that people edit; nobody reviews more than a thousand.
+/// Maximum number of sources in one set. A source is a file that people edit, and nobody reviews more than a thousand.
 pub const SOURCES_MAX: usize = 1_024;
 
-/// Bytes of one source: one log entry carries it, and reviewers read it.
+/// Maximum size of one source, in bytes. One log entry carries it, and reviewers read it.
 pub const SOURCE_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of all sources together: every node keeps them in its state, and checks all of them when it starts. Cedar's
-/// validation takes up to 1.5 µs a byte, so seconds at most.
+/// Maximum total size of all sources, in bytes. Every node keeps them in its state, and checks all of them when it
+/// starts. Cedar's validation takes up to 1.5 µs a byte, so a few seconds at most.
 pub const SET_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Policies in one set: each takes some 5 KiB of memory and 0.3 ms to check. Decisions do not slow down with the number.
+/// Maximum number of policies in one set. Each takes some 5 KiB of memory and 0.3 ms to check. Decisions do not slow
+/// down with the number.
 pub const POLICIES_MAX: usize = 10_000;
 
-/// Bytes of a source's name, which is a path such as `policies/billing.cedar`.
+/// Maximum length in bytes of a source's name, which is a path such as `policies/billing.cedar`.
 pub const SOURCE_NAME_BYTES_MAX: usize = 256;
 
-/// Bytes of a policy's `@id`, which people type and read in one line of an explanation.
+/// Maximum length in bytes of a policy's `@id`, which people type and read in one line of an explanation.
 pub const POLICY_ID_BYTES_MAX: usize = 128;
 
-/// Bytes of a policy's `@note`, which ends one line of an explanation.
+/// Maximum length in bytes of a policy's `@note`, which ends one line of an explanation.
 pub const POLICY_NOTE_BYTES_MAX: usize = 256;
 
-/// Brackets open at once in one policy. Cedar's parser, printer and validator recurse over them.
+/// Maximum nesting depth of brackets in one policy. Cedar's parser, printer and validator recurse over them.
 pub const NESTING_MAX: usize = 32;
 
-/// Depth of a policy's expression as `scan` measures it; Cedar's own tree is at most about twice as deep.
+/// Maximum depth of a policy's expression as `scan` measures it. Cedar's own tree is at most about twice as deep.
 ///
 /// Cedar's evaluator fails when less than 100 KiB of stack remain. That must not happen: two nodes with different stack
 /// sizes would decide differently. A test checks and evaluates the deepest policies on `STACK_BYTES_MIN`.
 pub const DEPTH_MAX: usize = 64;
 
-/// Bytes of stack that must remain where policies are compiled or decided. Threads have 2 MiB unless told otherwise.
+/// Minimum free stack in bytes where policies are compiled or evaluated. Threads have 2 MiB by default.
 pub const STACK_BYTES_MIN: usize = 512 * 1024;
 
-/// Problems that one refusal lists. After a hundred, people fix some and try again.
+/// Maximum number of problems that one compile error lists. After a hundred, people fix some and try again.
 pub const PROBLEMS_MAX: usize = 100;
 
-/// Bytes of a principal's, group's or tenant's name: the longest SPIFFE ID (SPIFFE-ID section 2.4 allows 2,048).
+/// Maximum length in bytes of a principal's, group's or tenant's name: the longest SPIFFE ID (SPIFFE-ID section 2.4
+/// allows 2,048).
 pub const NAME_BYTES_MAX: usize = 2_048;
 
-/// Bytes of a path. This limits the cost of a decision; callers have already enforced the path grammar.
+/// Maximum length of a path, in bytes. This limits the cost of a decision; callers have already enforced the path
+/// grammar.
 pub const PATH_BYTES_MAX: usize = 1_024;
 
-/// Segments of a path: each is one more ancestor to look up and to build.
+/// Maximum number of segments in a path. Each is one more ancestor to look up and to build.
 pub const PATH_SEGMENTS_MAX: usize = 64;
 
-/// Groups of one principal: each is one more ancestor to look up and to build.
+/// Maximum number of groups of one principal. Each is one more ancestor to look up and to build.
 pub const GROUPS_MAX: usize = 64;
 
-/// Policies listed as 'nearest' when no policy permits a request: people would not read more.
+/// Maximum number of policies listed as 'nearest' when no policy permits a request. People would not read more.
 pub const NEAREST_MAX: usize = 3;
 
-/// Policies examined to find the nearest ones, so that a refusal costs about as much as a permission.
+/// Maximum number of policies examined to find the nearest ones, so that denying a request costs about as much as
+/// allowing it.
 pub const NEAREST_SCAN_MAX: usize = 64;
 
 const _: () = assert!(SOURCE_BYTES_MAX <= SET_BYTES_MAX);

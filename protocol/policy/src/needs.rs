@@ -91,36 +91,36 @@ impl Attribute {
     }
 }
 
-/// A set of attributes.
+/// The set of attributes that policies use, as a bit mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Needs(u32);
+pub(crate) struct AttributeSet(u32);
 
-impl Needs {
+impl AttributeSet {
     pub(crate) const NONE: Self = Self(0);
     pub(crate) const ALL: Self = Self(u32::MAX);
 
-    /// The attributes that `expression` may read: each one that it names, on any object. If it uses `context` for
-    /// anything other than reading an attribute: all of them. Entities need no such rule, since all other operations on
-    /// them only read their type, id or ancestors.
+    /// Returns the attributes that `expression` may read: each one that it names, on any object. Returns all attributes
+    /// if it uses `context` for anything other than reading an attribute. Entities need no such rule, since all other
+    /// operations on them only read their type, id or ancestors.
     pub(crate) fn of(expression: &Expr) -> Self {
-        let (mut needs, mut contexts, mut asked) = (Self::NONE, 0_usize, 0_usize);
+        let (mut needs, mut context_uses, mut context_reads) = (Self::NONE, 0_usize, 0_usize);
         for part in expression.subexpressions() {
-            let (of, names) = match part.expr_kind() {
+            let (object, names) = match part.expr_kind() {
                 ExprKind::Var(Var::Context) => {
-                    contexts += 1;
+                    context_uses += 1;
                     continue;
                 }
                 ExprKind::GetAttr { expr, attr } | ExprKind::HasAttr { expr, attr } => (expr, vec![attr]),
                 ExprKind::ExtHasAttr { expr, attrs } => (expr, attrs.iter().collect()),
                 _ => continue,
             };
-            asked += usize::from(matches!(of.expr_kind(), ExprKind::Var(Var::Context)));
-            let named = |one: &Attribute| names.iter().any(|name| name.as_str() == one.name());
-            for attribute in Attribute::ALL.into_iter().filter(named) {
+            context_reads += usize::from(matches!(object.expr_kind(), ExprKind::Var(Var::Context)));
+            let is_named = |attribute: &Attribute| names.iter().any(|name| name.as_str() == attribute.name());
+            for attribute in Attribute::ALL.into_iter().filter(is_named) {
                 needs = needs.and(Self::bit(attribute));
             }
         }
-        if contexts == asked { needs } else { Self::ALL }
+        if context_uses == context_reads { needs } else { Self::ALL }
     }
 
     const fn bit(attribute: Attribute) -> Self {
@@ -131,8 +131,8 @@ impl Needs {
         Self(self.0 | other.0)
     }
 
-    /// Whether it includes attributes of the context.
-    pub(crate) const fn circumstances(self) -> bool {
+    /// Returns whether the set includes any attribute of the context.
+    pub(crate) const fn uses_context(self) -> bool {
         self.0 >> Attribute::LogTime as u32 != 0
     }
 
@@ -148,15 +148,15 @@ mod tests {
     use cedar_policy::Policy;
     use std::collections::BTreeSet;
 
-    fn needs(condition: &str) -> Needs {
+    fn needs(condition: &str) -> AttributeSet {
         let text = format!("permit(principal, action, resource) when {{ {condition} }};");
-        Needs::of(&Policy::parse(None, text).expect("parses").as_ref().condition())
+        AttributeSet::of(&Policy::parse(None, text).expect("parses").as_ref().condition())
     }
 
-    fn these(attributes: &[Attribute]) -> Needs {
+    fn set_of(attributes: &[Attribute]) -> AttributeSet {
         attributes
             .iter()
-            .fold(Needs::NONE, |all, one| all.and(Needs::bit(*one)))
+            .fold(AttributeSet::NONE, |set, attribute| set.and(AttributeSet::bit(*attribute)))
     }
 
     #[test]
@@ -176,19 +176,19 @@ mod tests {
 
     #[test]
     fn a_policy_needs_the_attributes_that_it_names() {
-        assert_eq!(needs("true"), Needs::NONE);
-        assert_eq!(needs("principal in Group::\"ops\""), Needs::NONE);
-        assert_eq!(needs("context.logHour > 7"), these(&[Attribute::LogHour]));
-        assert_eq!(needs("context has cas && context.cas"), these(&[Attribute::Cas]));
+        assert_eq!(needs("true"), AttributeSet::NONE);
+        assert_eq!(needs("principal in Group::\"ops\""), AttributeSet::NONE);
+        assert_eq!(needs("context.logHour > 7"), set_of(&[Attribute::LogHour]));
+        assert_eq!(needs("context has cas && context.cas"), set_of(&[Attribute::Cas]));
         assert_eq!(
             needs("principal.owner == \"a\" || resource.path like \"b*\""),
-            these(&[Attribute::Owner, Attribute::Path])
+            set_of(&[Attribute::Owner, Attribute::Path])
         );
         assert_eq!(
             needs("(if true then principal else principal).purpose == \"\""),
-            these(&[Attribute::Purpose])
+            set_of(&[Attribute::Purpose])
         );
-        assert_eq!(needs("context has sourceRegion.x"), these(&[Attribute::SourceRegion]));
+        assert_eq!(needs("context has sourceRegion.x"), set_of(&[Attribute::SourceRegion]));
     }
 
     #[test]
@@ -200,7 +200,7 @@ mod tests {
             "(if true then context else context).logHour > 7",
             "context.logHour > 7 && context == context",
         ] {
-            assert_eq!(needs(whole), Needs::ALL, "{whole}");
+            assert_eq!(needs(whole), AttributeSet::ALL, "{whole}");
         }
     }
 }

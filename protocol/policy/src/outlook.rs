@@ -1,11 +1,11 @@
 //! Lists the policies that concern a principal before it makes a request, while the context is unknown. People who
-//! review rights see from it who may do what.
+//! review access see from it who may do what.
 
 use cedar_policy::{EntityTypeName, Policy, PrincipalConstraint, ResourceConstraint};
 
 use crate::decision::{DecisionError, PolicyRef};
 use crate::evaluate::PreparedRequest;
-use crate::needs::Needs;
+use crate::needs::AttributeSet;
 use crate::request::{Action, Context, Principal, PrincipalKind, Request, Resource};
 use crate::schema::EntityKind;
 use crate::set::{PolicySet, scope_text};
@@ -17,14 +17,14 @@ pub struct Rule {
     pub policy: PolicyRef,
     /// The resource of its scope, described for people.
     pub resource: String,
-    /// Whether it also depends on the unknown context, such as the time or the source address. If no resource was
-    /// given: whether it has any condition.
+    /// Whether the policy also depends on the unknown context, such as the time or the source address. If no resource
+    /// was given: whether it has any condition.
     pub conditional: bool,
 }
 
 impl PolicySet {
-    /// The policies that permit or forbid an action to a principal, on one resource or on any, in the order of files
-    /// and lines.
+    /// Returns the policies that permit or forbid an action to a principal, on one resource or on any, in the order of
+    /// files and lines.
     ///
     /// # Errors
     /// [`DecisionError`] if the request is malformed, Cedar rejects it, or a policy cannot be evaluated.
@@ -51,10 +51,10 @@ impl PolicySet {
             conditional,
         };
         if resource.is_none() {
-            let found = self.index.regardless_of_resource(&request, usize::MAX);
-            let found = found.iter().filter_map(|number| self.member(*number));
-            return Ok(found
-                .filter(|member| kinds_fit(&member.policy, &request, false))
+            let matching = self.index.regardless_of_resource(&request, usize::MAX);
+            let matching = matching.iter().filter_map(|number| self.member(*number));
+            return Ok(matching
+                .filter(|member| entity_types_match(&member.policy, &request, false))
                 .map(|member| {
                     rule(
                         &member.policy,
@@ -68,16 +68,16 @@ impl PolicySet {
         let build = |error: crate::evaluate::BuildError| DecisionError::Build {
             message: error.to_string(),
         };
-        let asked = PreparedRequest::new(&request, Needs::ALL).map_err(build)?;
-        let is_satisfied = asked.evaluator();
+        let prepared = PreparedRequest::new(&request, AttributeSet::ALL).map_err(build)?;
+        let is_satisfied = prepared.evaluator();
         let mut rules = Vec::new();
         for number in self.index.candidates(&request) {
             let Some(member) = self.member(number) else { continue };
-            // The claims of a job are circumstances, too.
-            let of_job = request.principal.kind == PrincipalKind::Job && member.policy.has_non_scope_constraint();
-            let conditional = member.needs.circumstances() || of_job;
+            // A job's claims are also unknown in advance, like the context.
+            let may_depend_on_claims = request.principal.kind == PrincipalKind::Job && member.policy.has_non_scope_constraint();
+            let conditional = member.needs.uses_context() || may_depend_on_claims;
             let applies = match conditional {
-                true => kinds_fit(&member.policy, &request, true),
+                true => entity_types_match(&member.policy, &request, true),
                 false => is_satisfied(&member.expression).map_err(|message| DecisionError::Policy {
                     policy: member.reference.clone(),
                     message,
@@ -92,7 +92,7 @@ impl PolicySet {
 }
 
 /// Checks the part of a scope that the index ignores: it indexes `is … in …` by its `in` alone.
-fn kinds_fit(policy: &Policy, request: &Request<'_>, with_resource: bool) -> bool {
+fn entity_types_match(policy: &Policy, request: &Request<'_>, with_resource: bool) -> bool {
     let is = |name: &EntityTypeName, kind| EntityKind::of(name) == Some(kind);
     let principal = match policy.principal_constraint() {
         PrincipalConstraint::IsIn(name, _) => is(&name, request.principal.kind.entity()),

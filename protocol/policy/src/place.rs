@@ -1,4 +1,4 @@
-//! Positions in source files, to which refusals and explanations refer.
+//! Positions in source files, to which errors and explanations refer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ impl fmt::Display for SourcePosition {
     }
 }
 
-/// Turns byte offsets of one text into lines and columns.
-pub(crate) struct Lines<'a> {
+/// A line index that converts byte offsets in one text to lines and columns.
+pub(crate) struct LineIndex<'a> {
     file: Arc<str>,
     text: &'a str,
     /// Byte offset at which each line starts, ascending; never empty.
     starts: Vec<usize>,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineIndex<'a> {
     pub(crate) fn new(file: &str, text: &'a str) -> Self {
         let starts = std::iter::once(0)
             .chain(text.match_indices('\n').map(|(at, _)| at + 1))
@@ -66,11 +66,11 @@ impl<'a> Lines<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::Lines;
+    use super::LineIndex;
 
     #[test]
     fn columns_count_characters_and_lines_start_at_one() {
-        let lines = Lines::new("f", "ab\nπρός x\n");
+        let lines = LineIndex::new("f", "ab\nπρός x\n");
         assert_eq!(lines.place(0).to_string(), "f:1:1");
         assert_eq!(lines.place(2).to_string(), "f:1:3");
         assert_eq!(lines.place(3).to_string(), "f:2:1");

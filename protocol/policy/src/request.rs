@@ -28,10 +28,10 @@ pub enum PrincipalKind {
     Gateway,
     /// A cluster member.
     Node,
-    /// A job that a platform's token identifies. Nobody has registered it: no rule permits it anything that does not
-    /// name one of its groups.
+    /// An unregistered job that an OIDC token identifies. Only a policy that names one of its groups can permit it
+    /// anything.
     Job,
-    /// A person who is no operator.
+    /// A person who is not an operator.
     Person,
 }
 
@@ -49,27 +49,28 @@ impl PrincipalKind {
     }
 }
 
-/// Who acts, as registered in the state at the log index of the decision.
+/// The principal that makes a request, as registered in the state at the log index of the decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Principal<'a> {
-    /// Its kind: the type of its entity.
+    /// The principal's kind, which is the type of its Cedar entity.
     pub kind: PrincipalKind,
-    /// Its id, never reused: `principal.id`, as 32 hex digits.
+    /// The principal's id, which is never reused: `principal.id`, as 32 hex digits.
     pub id: &'a [u8; 16],
-    /// Its name, a SPIFFE ID: the id of its entity, except for a job, and `principal.name`. Compared byte for byte; nothing in it is a wildcard.
+    /// The principal's name, a SPIFFE ID: `principal.name` and, except for a job, the id of its entity. It is compared
+    /// byte for byte, without wildcards.
     pub name: &'a str,
     /// The names of its groups: `principal in Group::"…"`.
     pub groups: &'a [String],
-    /// Who is responsible for it: `principal.owner`.
+    /// The person or team that is responsible for the principal: `principal.owner`.
     pub owner: &'a str,
-    /// What it is for: `principal.purpose`.
+    /// The principal's registered purpose: `principal.purpose`.
     pub purpose: &'a str,
-    /// The claims of a job's token: `principal.getTag("…")`. Others have none.
+    /// The claims of a job's OIDC token: `principal.getTag("…")`. Other principals have none.
     pub claims: &'a [(String, String)],
 }
 
 impl Principal<'_> {
-    /// The id of its entity. A job's name can pass to another.
+    /// Returns the id of the principal's Cedar entity. A job uses its id, because its name can pass to another job.
     pub(crate) fn entity_id(&self) -> Cow<'_, str> {
         match self.kind {
             PrincipalKind::Job => hex::encode(self.id).into(),
@@ -101,11 +102,11 @@ pub enum Action {
     Delete,
     /// Show hidden versions again.
     Undelete,
-    /// Destroy versions for good.
+    /// Destroy versions permanently.
     Destroy,
     /// Approve what another principal does.
     Approve,
-    /// Nobody does this: its policies add points to `context.risk`.
+    /// A pseudo-action that nobody performs: its policies add points to `context.risk`.
     Risk,
 }
 
@@ -127,7 +128,7 @@ impl Action {
         Self::Risk,
     ];
 
-    /// Its name in policies: `Action::"readMetadata"`.
+    /// Returns the action's name in policies, as in `Action::"readMetadata"`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -147,8 +148,8 @@ impl Action {
         }
     }
 
-    /// Whether all nodes decide it from the log. Such a decision may only use what all nodes know, so the local context
-    /// of the request is left out of the decision and of its digest.
+    /// Returns whether all nodes decide this action while they apply the log. Such a decision may only use what all
+    /// nodes know, so the local context of the request is left out of the decision and of its digest.
     #[must_use]
     pub const fn at_apply(self) -> bool {
         matches!(
@@ -157,7 +158,7 @@ impl Action {
         )
     }
 
-    /// Whether the schema has this action for this kind of principal and resource.
+    /// Returns whether the schema has this action for this kind of principal and resource.
     pub(crate) const fn applies(self, principal: EntityKind, resource: EntityKind) -> bool {
         let by_node = matches!(principal, EntityKind::Node);
         let by_job = matches!(principal, EntityKind::Job);
@@ -221,49 +222,52 @@ pub enum Resource<'a> {
 pub struct Context<'a> {
     /// Log time at the index of the decision, ms since 1970: `context.logTime`, `logHour`, `logWeekday`.
     pub log_time_ms: u64,
-    /// For a write: whether its author states the version that it follows, `context.cas`. All other decisions ignore
-    /// it. If it is missing, a policy that uses it fails, which denies the request.
+    /// For a write: whether it is a check-and-set, `context.cas`. All other decisions ignore it. If it is missing, a
+    /// policy that uses it fails, which denies the request.
     pub cas: Option<bool>,
-    /// What only this node sees. If it is missing, a policy that uses it fails, which denies the request.
+    /// The context that only the answering node knows. If it is missing, a policy that uses it fails, which denies the
+    /// request.
     pub local: Option<Local<'a>>,
-    /// What feature level 9 adds. `None` where the log is applied below that level.
+    /// The context for approvals and risk, which feature level 9 adds. `None` where the log is applied below that
+    /// level.
     pub rights: Option<Rights<'a>>,
 }
 
-/// What policies for approvals and risk see.
+/// The context attributes for policies about approvals and risk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights<'a> {
-    /// `context.approvals`.
+    /// The number of people who have approved the request: `context.approvals`.
     pub approvals: u32,
-    /// For [`Action::Approve`].
+    /// The approval that is being given, for [`Action::Approve`].
     pub approving: Option<Approving<'a>>,
-    /// `context.statedPurpose`. This and the next two count only beside [`Local`].
+    /// The purpose that the client states: `context.statedPurpose`. This field and the next two are used only together
+    /// with [`Local`].
     pub purpose: &'a str,
-    /// `context.platform`.
+    /// The groups of the job whose OIDC token was presented on the connection: `context.platform`.
     pub platform: &'a [String],
-    /// `context.secrets`.
+    /// The number of different secrets that the client's key has requested in this hour: `context.secrets`.
     pub secrets: u32,
 }
 
-/// What a person approves.
+/// The details of an approval that a person wants to give.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Approving<'a> {
-    /// `context.approvedAction`.
+    /// The action to approve: `context.approvedAction`.
     pub action: &'a str,
-    /// `context.holder`.
+    /// The name of the principal that receives the approval: `context.holder`.
     pub holder: &'a str,
-    /// `context.minutes`.
+    /// The approval's duration: `context.minutes`.
     pub minutes: u64,
 }
 
-/// What the answering node sees of a request and its connection.
+/// The context that only the answering node knows about a request and its connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Local<'a> {
     /// The node's clock, ms since 1970: `context.localTime`, `localHour`, `localWeekday`.
     pub time_ms: u64,
     /// The peer's address: `context.sourceAddress`. An IPv4-mapped IPv6 address is shown to policies as IPv4.
     pub source: IpAddr,
-    /// Where that address is, if the node has been told: `context.sourceRegion`.
+    /// The region of that address, if the node knows it: `context.sourceRegion`.
     pub region: Option<&'a str>,
     /// The connection's key exchange group: `context.tlsGroup`.
     pub tls_group: &'a str,
@@ -274,9 +278,9 @@ pub struct Local<'a> {
 /// A request for a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Who acts.
+    /// The principal that makes the request.
     pub principal: Principal<'a>,
-    /// What it does.
+    /// The requested action.
     pub action: Action,
     /// The resource on which it acts.
     pub resource: Resource<'a>,
@@ -313,7 +317,7 @@ pub enum InputDefect {
 /// What is wrong with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathDefect {
-    /// Empty.
+    /// The path is empty.
     #[error("is empty")]
     Empty,
     /// Longer than [`PATH_BYTES_MAX`].
@@ -357,12 +361,12 @@ pub(crate) fn check_path(path: &str) -> Result<(), PathDefect> {
     Ok(())
 }
 
-/// Whether `name` may be the id of an entity.
-pub(crate) fn is_name(name: &str) -> bool {
+/// Returns whether `name` is valid as the id of an entity.
+pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.chars().any(is_deceptive)
 }
 
-/// The folders above `path`, nearest first: of `a/b/c`, `a/b` and `a`.
+/// Returns the folders that contain `path`, nearest first: `a/b/c` gives `a/b` and `a`.
 pub(crate) fn folders_above(path: &str) -> impl Iterator<Item = &str> {
     path.rmatch_indices('/').filter_map(|(at, _)| path.get(..at))
 }
@@ -377,7 +381,7 @@ impl Resource<'_> {
         }
     }
 
-    /// The folders and the tenant that contain this resource.
+    /// Returns the folders and the tenant that contain this resource.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = (EntityKind, &str)> {
         let (path, tenant) = match self {
             Self::Secret { tenant, path } | Self::Folder { tenant, path } => (Some(*path), Some(*tenant)),
@@ -397,7 +401,7 @@ impl Resource<'_> {
         };
         path.map_or(Ok(()), |path| check_path(path))
             .map_err(InputDefect::Path)?;
-        if tenant.is_some_and(|tenant| !is_name(tenant)) {
+        if tenant.is_some_and(|tenant| !is_valid_name(tenant)) {
             return Err(InputDefect::TenantName);
         }
         Ok(())
@@ -412,8 +416,8 @@ impl fmt::Display for Resource<'_> {
 }
 
 impl<'a> Request<'a> {
-    /// What only this node sees, if the decision may use it.
-    pub(crate) fn observed(&self) -> Option<Local<'a>> {
+    /// Returns the context that only this node knows, if the decision may use it.
+    pub(crate) fn local_context(&self) -> Option<Local<'a>> {
         if self.action.at_apply() {
             None
         } else {
@@ -421,32 +425,34 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// As far as the decision may use them.
+    /// Returns the context for approvals and risk, without the node-local attributes if the decision may not use them.
     pub(crate) fn rights(&self) -> Option<Rights<'a>> {
-        let all = self.context.rights?;
-        let agreed = Rights {
-            approvals: all.approvals,
-            approving: all.approving,
+        let complete = self.context.rights?;
+        let replicated = Rights {
+            approvals: complete.approvals,
+            approving: complete.approving,
             ..Rights::default()
         };
-        Some(self.observed().map_or(agreed, |_| all))
+        Some(self.local_context().map_or(replicated, |_| complete))
     }
 
-    /// Whether the author of a write states the version that it follows.
-    pub(crate) fn stated(&self) -> Option<bool> {
+    /// Returns whether a write is a check-and-set, or `None` for other actions or if that is unknown.
+    pub(crate) fn write_cas(&self) -> Option<bool> {
         self.context.cas.filter(|_| matches!(self.action, Action::Write))
     }
 
+    /// Checks that the request is well formed.
+    ///
     /// # Errors
     /// The first defect.
     pub(crate) fn check(&self) -> Result<(), InputDefect> {
-        if !is_name(self.principal.name) {
+        if !is_valid_name(self.principal.name) {
             return Err(InputDefect::PrincipalName);
         }
         if self.principal.groups.len() > GROUPS_MAX {
             return Err(InputDefect::GroupsTooMany);
         }
-        if !self.principal.groups.iter().all(|group| is_name(group)) {
+        if !self.principal.groups.iter().all(|group| is_valid_name(group)) {
             return Err(InputDefect::GroupName);
         }
         self.resource.check()?;
@@ -458,7 +464,7 @@ impl<'a> Request<'a> {
         }
         let times = [
             Some(self.context.log_time_ms),
-            self.observed().map(|local| local.time_ms),
+            self.local_context().map(|local| local.time_ms),
         ];
         if times.into_iter().flatten().any(|time| i64::try_from(time).is_err()) {
             return Err(InputDefect::TimeOutOfRange);
@@ -466,7 +472,8 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// SHA-256 over everything that can affect the decision, so that an audit record can be matched with a replay.
+    /// Returns the SHA-256 hash of everything that can affect the decision, so that an audit record can be matched with
+    /// a replay.
     ///
     /// `enc(label, kind, id, name, owner, purpose, number of groups, groups…, of a job: "claims", number, name and value of
     /// each…, action, resource kind, resource, tenant,
@@ -509,10 +516,10 @@ impl<'a> Request<'a> {
         hash.field(resource_id.as_bytes())
             .field(tenant.as_bytes())
             .number(self.context.log_time_ms);
-        if let Some(cas) = self.stated() {
+        if let Some(cas) = self.write_cas() {
             hash.field(b"cas").number(u64::from(cas));
         }
-        match self.observed() {
+        match self.local_context() {
             None => {
                 hash.field(b"");
             }

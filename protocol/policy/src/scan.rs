@@ -33,7 +33,7 @@ pub(crate) enum ScanError {
     Deep { at: usize },
 }
 
-/// Whether a character is a control character, is invisible, or reorders text.
+/// Returns whether a character is a control character, is invisible, or reorders text.
 pub fn is_deceptive(character: char) -> bool {
     character.is_control()
         || matches!(character,
@@ -53,53 +53,53 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
     {
         return Err(ScanError::Deceptive { at, character });
     }
-    let mut found = Vec::new();
+    let mut scanned = Vec::new();
     let mut lexer = Lexer { text, at: 0 };
     let mut start = None;
-    let mut measure = Measure::default();
+    let mut tracker = DepthTracker::default();
     while let Some((token, at)) = lexer.token() {
-        let begun = *start.get_or_insert(at);
+        let statement_start = *start.get_or_insert(at);
         match token {
             Token::Slot => return Err(ScanError::Template { at }),
             Token::End => {
-                found.extend(text.get(begun..lexer.at).map(|text| Statement { text, start: begun }));
+                scanned.extend(text.get(statement_start..lexer.at).map(|text| Statement { text, start: statement_start }));
                 start = None;
-                measure = Measure::default();
+                tracker = DepthTracker::default();
             }
-            Token::Open => measure.open(at)?,
-            Token::Close => measure.close(at)?,
-            Token::Comma => measure.current.comma(),
-            Token::Chain => measure.current.chain(),
-            Token::Operator => measure.current.operators += 1,
+            Token::Open => tracker.open(at)?,
+            Token::Close => tracker.close(at)?,
+            Token::Comma => tracker.current.comma(),
+            Token::Chain => tracker.current.chain(),
+            Token::Operator => tracker.current.operators += 1,
             Token::Atom => {}
         }
-        measure.check(at)?;
+        tracker.check(at)?;
     }
     // Text after the last `;` also counts as a statement, so that Cedar reports what is missing.
-    if let Some(begun) = start {
-        found.extend(text.get(begun..).map(|text| Statement { text, start: begun }));
+    if let Some(tail_start) = start {
+        scanned.extend(text.get(tail_start..).map(|text| Statement { text, start: tail_start }));
     }
-    Ok(found)
+    Ok(scanned)
 }
 
 /// The depth of one bracket level, as read so far.
 #[derive(Clone, Copy, Default)]
-struct Level {
-    /// `if`, `&&` and the like since the last comma.
+struct BracketLevel {
+    /// The number of chain tokens (`if`, `&&` and the like) since the last comma.
     chain: usize,
-    /// Other operators since the last of these.
+    /// The number of other operators since the last chain token.
     operators: usize,
-    /// Depth of the deepest bracket since the last of these.
+    /// The depth of the deepest bracket since the last chain token.
     inside: usize,
     /// The greatest `operators + inside` since the last comma.
-    operand: usize,
+    max_operand_depth: usize,
     /// The greatest depth before the last comma.
-    element: usize,
+    max_element_depth: usize,
 }
 
-impl Level {
+impl BracketLevel {
     fn chain(&mut self) {
-        self.operand = self.operand.max(self.operators + self.inside);
+        self.max_operand_depth = self.max_operand_depth.max(self.operators + self.inside);
         self.operators = 0;
         self.inside = 0;
         self.chain += 1;
@@ -107,24 +107,24 @@ impl Level {
 
     fn comma(&mut self) {
         *self = Self {
-            element: self.depth(),
+            max_element_depth: self.depth(),
             ..Self::default()
         };
     }
 
     fn depth(&self) -> usize {
-        self.element
-            .max(self.chain + self.operand.max(self.operators + self.inside))
+        self.max_element_depth
+            .max(self.chain + self.max_operand_depth.max(self.operators + self.inside))
     }
 }
 
 #[derive(Default)]
-struct Measure {
-    current: Level,
-    outer: Vec<Level>,
+struct DepthTracker {
+    current: BracketLevel,
+    outer: Vec<BracketLevel>,
 }
 
-impl Measure {
+impl DepthTracker {
     fn open(&mut self, at: usize) -> Result<(), ScanError> {
         if self.outer.len() >= NESTING_MAX {
             return Err(ScanError::Nested { at });
@@ -175,7 +175,7 @@ struct Lexer<'a> {
 }
 
 impl Lexer<'_> {
-    /// The next token and the offset of its first byte.
+    /// Returns the next token and the offset of its first byte.
     fn token(&mut self) -> Option<(Token, usize)> {
         self.skip_blanks();
         let at = self.at;
@@ -197,7 +197,7 @@ impl Lexer<'_> {
                 },
             ),
             ':' | '@' => (Token::Atom, 1),
-            _ if first.is_ascii_alphanumeric() || first == '_' => word(rest),
+            _ if first.is_ascii_alphanumeric() || first == '_' => scan_word(rest),
             _ if first.is_ascii() => (Token::Operator, 1),
             _ => (Token::Atom, first.len_utf8()),
         };
@@ -218,7 +218,8 @@ impl Lexer<'_> {
     }
 }
 
-/// Bytes of the string at the beginning of `rest`, with its quotes; all of `rest` if it is not closed.
+/// Returns the length in bytes of the string at the beginning of `rest`, with its quotes, or of all of `rest` if the
+/// string is not closed.
 fn string_length(rest: &str) -> usize {
     let mut escaped = false;
     for (at, byte) in rest.bytes().enumerate().skip(1) {
@@ -232,8 +233,8 @@ fn string_length(rest: &str) -> usize {
     rest.len()
 }
 
-/// The word at the beginning of `rest`, and its length in bytes.
-fn word(rest: &str) -> (Token, usize) {
+/// Returns the token for the word at the beginning of `rest`, and its length in bytes.
+fn scan_word(rest: &str) -> (Token, usize) {
     let length = rest
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
         .unwrap_or(rest.len());

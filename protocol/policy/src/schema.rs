@@ -98,7 +98,7 @@ static ACTION_UIDS: LazyLock<[EntityUID; Action::ALL.len()]> = LazyLock::new(|| 
     Action::ALL.map(|action| EntityUID::from_components(kind.clone(), Eid::new(action.name()), None))
 });
 
-/// The Cedar entity of an action.
+/// Returns the Cedar entity of an action.
 pub(crate) fn action_uid(action: Action) -> EntityUID {
     #[expect(
         clippy::indexing_slicing,
@@ -107,39 +107,39 @@ pub(crate) fn action_uid(action: Action) -> EntityUID {
     ACTION_UIDS[action as usize].clone()
 }
 
-/// Marks the lines of the schema that builds of earlier feature levels do not know.
-const FROM_LEVEL: &str = "// from feature level ";
+/// The marker for lines of the schema that builds of earlier feature levels do not know.
+const FROM_LEVEL_MARKER: &str = "// from feature level ";
 
-/// The vocabulary of a feature level. While the level is in force, every build must check policies as the oldest builds
-/// do.
+/// Returns the schema text for a feature level. While that level is current, every build must check policies as the
+/// oldest builds do.
 pub(crate) fn text_at(level: u32) -> String {
-    let from = |line: &str| {
-        let (_, from) = line.split_once(FROM_LEVEL)?;
-        from.split(' ').next()?.parse::<u32>().ok()
+    let first_level = |line: &str| {
+        let (_, first_level) = line.split_once(FROM_LEVEL_MARKER)?;
+        first_level.split(' ').next()?.parse::<u32>().ok()
     };
-    let known = SCHEMA_TEXT
+    let lines = SCHEMA_TEXT
         .lines()
-        .filter(|line| from(line).is_none_or(|from| from <= level));
-    known.flat_map(|line| [line, "\n"]).collect()
+        .filter(|line| first_level(line).is_none_or(|first_level| first_level <= level));
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 #[expect(
     clippy::expect_used,
     reason = "the schema is a constant; every test that compiles a policy parses it"
 )]
-fn checker(text: &str) -> Validator {
+fn build_validator(text: &str) -> Validator {
     let (schema, _warnings) = Schema::from_cedarschema_str(text).expect("the schema is valid Cedar");
     Validator::new(schema)
 }
 
-/// The checker that policies must pass before they are stored.
-pub(crate) static VALIDATOR: LazyLock<Validator> = LazyLock::new(|| checker(SCHEMA_TEXT));
+/// The validator that policies must pass before they are stored.
+pub(crate) static VALIDATOR: LazyLock<Validator> = LazyLock::new(|| build_validator(SCHEMA_TEXT));
 
-static VALIDATOR_LEVEL_1: LazyLock<Validator> = LazyLock::new(|| checker(&text_at(1)));
+static VALIDATOR_LEVEL_1: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(1)));
 
-static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| checker(&text_at(2)));
+static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(2)));
 
-static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| checker(&text_at(6)));
+static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(6)));
 
 /// The vocabulary against which policies are checked at a feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use cedar_policy::{Policy, ResourceConstraint};
 
-use crate::claims::{ended, mismatch};
-use crate::compile::{Checked, CheckedSources, check, in_order};
+use crate::claims::{describe_expiry, describe_claim_mismatch};
+use crate::compile::{CheckedPolicy, CheckedSources, check, check_and_sort_sources};
 use crate::decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 use crate::digest::FieldHash;
 use crate::error::CompileError;
 use crate::evaluate::{BuildError, PreparedRequest};
-use crate::index::{Index, Number};
+use crate::index::{Index, PolicyNumber};
 use crate::limits::{NEAREST_MAX, NEAREST_SCAN_MAX};
-use crate::needs::{Attribute, Needs};
+use crate::needs::{Attribute, AttributeSet};
 use crate::place::SourcePosition;
 use crate::request::{Action, InputDefect, PrincipalKind, Request};
 use crate::schema::{EntityKind, Vocabulary};
@@ -26,18 +26,18 @@ const SET_LABEL: &str = "symbolon/v1/policy/set";
 pub struct Source {
     /// A path such as `policies/billing.cedar`.
     pub name: String,
-    /// The policies.
+    /// The Cedar text of the policies.
     pub text: String,
 }
 
 /// An entity that a policy names literally.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
-    /// The policy.
+    /// The position of the policy.
     pub place: SourcePosition,
-    /// Its type, such as `Group`.
+    /// The entity's type, such as `Group`.
     pub kind: &'static str,
-    /// Its id.
+    /// The entity's id.
     pub id: String,
 }
 
@@ -49,7 +49,7 @@ pub struct PolicySet {
     /// The vocabulary against which the sources were checked.
     vocabulary: Vocabulary,
     /// The policies of all sources in order; a policy's number is its index here.
-    members: Vec<Arc<Checked>>,
+    members: Vec<Arc<CheckedPolicy>>,
     pub(crate) index: Index,
     hash: [u8; 32],
     counts_secrets: bool,
@@ -57,7 +57,7 @@ pub struct PolicySet {
 }
 
 impl PolicySet {
-    /// The set without policies.
+    /// Returns a set without policies.
     #[must_use]
     pub fn empty() -> Self {
         Self {
@@ -94,15 +94,15 @@ impl PolicySet {
     /// # Errors
     /// As `compile`.
     pub fn recompile(&self, sources: &[Source], level: u32) -> Result<Self, CompileError> {
-        let ordered = in_order(sources)?;
-        let (vocabulary, nothing) = (Vocabulary::at(level), CheckedSources::new());
+        let ordered = check_and_sort_sources(sources)?;
+        let (vocabulary, no_sources) = (Vocabulary::at(level), CheckedSources::new());
         let known = if vocabulary == self.vocabulary {
             &self.sources
         } else {
-            &nothing
+            &no_sources
         };
         let sources = check(&ordered, known, vocabulary)?;
-        let members: Vec<Arc<Checked>> = sources.values().flat_map(|source| &source.policies).cloned().collect();
+        let members: Vec<Arc<CheckedPolicy>> = sources.values().flat_map(|source| &source.policies).cloned().collect();
         let mut index = Index::default();
         for (number, member) in (0..).zip(&members) {
             index.add(number, &member.policy);
@@ -133,13 +133,13 @@ impl PolicySet {
         self.sources.get(name).map(|source| source.is_from(name, text))
     }
 
-    /// `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`, the sources in ascending order of names.
+    /// Returns `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`, with the sources sorted by name.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         self.hash
     }
 
-    /// Every entity that a policy names literally, so that its author can be told whether such a name can exist.
+    /// Returns every entity that a policy names literally, so that its author can be warned if no such name can exist.
     pub fn names(&self) -> impl Iterator<Item = Name> {
         self.members.iter().flat_map(|member| {
             member.policy.entity_literals().into_iter().filter_map(|uid| {
@@ -152,13 +152,13 @@ impl PolicySet {
         })
     }
 
-    /// The policies that use the region from which a request comes, which no node knows.
+    /// Returns the policies that use the region from which a request comes, which no node knows.
     pub fn asking_for_region(&self) -> impl Iterator<Item = &PolicyRef> {
-        let asks = |member: &&Arc<Checked>| member.needs != Needs::ALL && member.needs.has(Attribute::SourceRegion);
-        self.members.iter().filter(asks).map(|member| &member.reference)
+        let uses_region = |member: &&Arc<CheckedPolicy>| member.needs != AttributeSet::ALL && member.needs.has(Attribute::SourceRegion);
+        self.members.iter().filter(uses_region).map(|member| &member.reference)
     }
 
-    /// The policies that use `context.approvals`.
+    /// Returns the policies that use `context.approvals`.
     pub fn asking_for_approvals(&self) -> impl Iterator<Item = &PolicyRef> {
         self.members
             .iter()
@@ -166,42 +166,42 @@ impl PolicySet {
             .map(|member| &member.reference)
     }
 
-    /// Whether a policy uses `context.secrets`.
+    /// Returns whether any policy uses `context.secrets`.
     #[must_use]
     pub fn counts_secrets(&self) -> bool {
         self.counts_secrets
     }
 
-    /// Whether a policy has an `@alert`.
+    /// Returns whether any policy has an `@alert`.
     #[must_use]
     pub fn has_alerts(&self) -> bool {
         self.has_alerts
     }
 
-    /// Whether a policy names one of these groups of jobs. All other jobs can do nothing.
+    /// Returns whether a policy names one of these groups of jobs. A job that no policy names can do nothing.
     #[must_use]
     pub fn names_job(&self, groups: &[String]) -> bool {
-        self.index.names_one_of(groups)
+        self.index.mentions_any_group(groups)
     }
 
-    /// The number of policies.
+    /// Returns the number of policies.
     #[must_use]
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there is no policy, so that everything is denied.
+    /// Returns whether there is no policy, so that everything is denied.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The policies, in the order of files and lines.
+    /// Returns the policies, in the order of files and lines.
     pub fn policies(&self) -> impl Iterator<Item = &PolicyRef> {
         self.members.iter().map(|member| &member.reference)
     }
 
-    fn undecided(&self, request: &Request<'_>) -> Decision {
+    fn default_denial(&self, request: &Request<'_>) -> Decision {
         Decision {
             reason: Reason::NoPolicy,
             determining: Vec::new(),
@@ -215,31 +215,31 @@ impl PolicySet {
         }
     }
 
-    /// Denies a request whatever the policies say, for this reason.
-    pub fn suspend(&self, request: &Request<'_>, why: String) -> Decision {
+    /// Denies a request because of a suspension, regardless of the policies.
+    pub fn suspend(&self, request: &Request<'_>, reason: String) -> Decision {
         Decision {
             reason: Reason::Forbid,
-            errors: vec![DecisionError::Suspended(why)],
-            ..self.undecided(request)
+            errors: vec![DecisionError::Suspended(reason)],
+            ..self.default_denial(request)
         }
     }
 
-    /// Converts a request for policies with these needs. If they use the risk, it is summed first.
+    /// Converts a request for policies that use the attributes in `needs`. If they use the risk, it is computed first.
     fn prepare(
         &self,
         request: &Request<'_>,
-        mut needs: Needs,
+        mut needs: AttributeSet,
         decision: &mut Decision,
     ) -> Result<PreparedRequest, BuildError> {
         decision.heeds_approvals = needs.has(Attribute::Approvals);
-        if !needs.has(Attribute::Risk) || request.observed().and(request.rights()).is_none() {
+        if !needs.has(Attribute::Risk) || request.local_context().and(request.rights()).is_none() {
             return PreparedRequest::new(request, needs);
         }
-        let of_risk = Request {
+        let risk_request = Request {
             action: Action::Risk,
             ..*request
         };
-        let candidates = self.index.candidates(&of_risk);
+        let candidates = self.index.candidates(&risk_request);
         let rules = || {
             candidates
                 .iter()
@@ -248,8 +248,8 @@ impl PolicySet {
         };
         needs = rules().fold(needs, |needs, (_, rule)| needs.and(rule.needs));
         decision.heeds_approvals = needs.has(Attribute::Approvals);
-        let mut asked = PreparedRequest::new(&of_risk, needs)?;
-        let (is_satisfied, risks) = (asked.evaluator(), decision.risks.insert(Vec::new()));
+        let mut prepared = PreparedRequest::new(&risk_request, needs)?;
+        let (is_satisfied, risks) = (prepared.evaluator(), decision.risks.insert(Vec::new()));
         for (points, rule) in rules() {
             match is_satisfied(&rule.expression) {
                 Ok(true) => {
@@ -264,17 +264,17 @@ impl PolicySet {
             }
         }
         drop(is_satisfied);
-        asked.turn_to(request.action, decision.risk().unwrap_or_default());
-        Ok(asked)
+        prepared.set_action_and_risk(request.action, decision.risk().unwrap_or_default());
+        Ok(prepared)
     }
 
     /// Decides a request. It is denied unless a policy permits it, none forbids it, and none that may apply fails.
     ///
     /// Pure: the same request and set give the same decision on every node, explanation included.
     pub fn decide(&self, request: &Request<'_>) -> Decision {
-        let mut decision = self.undecided(request);
+        let mut decision = self.default_denial(request);
         if let Err(defect) = request.check() {
-            return malformed(decision, defect);
+            return deny_malformed(decision, defect);
         }
         let candidates = self.index.candidates(request);
         if candidates.is_empty() {
@@ -282,9 +282,9 @@ impl PolicySet {
             return decision;
         }
         let members = || candidates.iter().filter_map(|number| self.member(*number));
-        let needs = members().fold(Needs::NONE, |needs, member| needs.and(member.needs));
-        let asked = match self.prepare(request, needs, &mut decision) {
-            Ok(asked) => asked,
+        let needs = members().fold(AttributeSet::NONE, |needs, member| needs.and(member.needs));
+        let prepared = match self.prepare(request, needs, &mut decision) {
+            Ok(prepared) => prepared,
             Err(error) => {
                 decision.reason = Reason::EvaluationError;
                 decision.errors.push(DecisionError::Build {
@@ -295,8 +295,8 @@ impl PolicySet {
         };
         let mut permitting = Vec::new();
         let mut forbidding = Vec::new();
-        let is_satisfied = asked.evaluator();
-        for Checked {
+        let is_satisfied = prepared.evaluator();
+        for CheckedPolicy {
             expression, reference, ..
         } in members()
         {
@@ -327,36 +327,36 @@ impl PolicySet {
         } else {
             decision.nearest = self.nearest(request, &candidates);
         }
-        let flagging =
+        let alerting =
             members().filter(|member| member.alert.is_some() && decision.determining.contains(&member.reference));
         decision
             .alerts
-            .extend(flagging.filter_map(|member| member.alert.clone()));
+            .extend(alerting.filter_map(|member| member.alert.clone()));
         decision
     }
 
-    pub(crate) fn member(&self, number: Number) -> Option<&Checked> {
+    pub(crate) fn member(&self, number: PolicyNumber) -> Option<&CheckedPolicy> {
         self.members.get(usize::try_from(number).ok()?).map(AsRef::as_ref)
     }
 
-    /// Policies that do not permit the request only because of their condition, then those for which the resource is
-    /// the reason.
-    fn nearest(&self, request: &Request<'_>, candidates: &[Number]) -> Vec<NearMiss> {
-        let permits = |number: &Number| {
+    /// Returns the near misses: first the policies that fail only because of their condition, then those that fail only
+    /// because of the resource.
+    fn nearest(&self, request: &Request<'_>, candidates: &[PolicyNumber]) -> Vec<NearMiss> {
+        let permits = |number: &PolicyNumber| {
             self.member(*number)
                 .filter(|member| member.reference.effect == Effect::Permit)
         };
         let unmet = candidates.iter().filter_map(permits).map(|member| NearMiss {
             policy: member.reference.clone(),
-            miss: ended(&member.expression, request.context.log_time_ms)
+            miss: describe_expiry(&member.expression, request.context.log_time_ms)
                 .or_else(|| match request.principal.kind {
-                    PrincipalKind::Job => mismatch(&member.expression, request.principal.claims),
+                    PrincipalKind::Job => describe_claim_mismatch(&member.expression, request.principal.claims),
                     _ => None,
                 })
                 .map_or(Miss::Condition, Miss::Because),
         });
-        let elsewhere = self.index.regardless_of_resource(request, NEAREST_SCAN_MAX);
-        let elsewhere = elsewhere
+        let other_resources = self.index.regardless_of_resource(request, NEAREST_SCAN_MAX);
+        let other_resources = other_resources
             .iter()
             .filter(|number| !candidates.contains(number))
             .filter_map(permits)
@@ -364,7 +364,7 @@ impl PolicySet {
                 policy: member.reference.clone(),
                 miss: Miss::Resource(scope_text(&member.policy)),
             });
-        unmet.chain(elsewhere).take(NEAREST_MAX).collect()
+        unmet.chain(other_resources).take(NEAREST_MAX).collect()
     }
 }
 
@@ -376,7 +376,7 @@ impl fmt::Debug for PolicySet {
     }
 }
 
-/// A policy's resource scope for people.
+/// Describes a policy's resource scope for people.
 pub(crate) fn scope_text(policy: &Policy) -> String {
     match policy.resource_constraint() {
         ResourceConstraint::Any => "every resource".to_owned(),
@@ -387,7 +387,7 @@ pub(crate) fn scope_text(policy: &Policy) -> String {
     }
 }
 
-fn malformed(mut decision: Decision, defect: InputDefect) -> Decision {
+fn deny_malformed(mut decision: Decision, defect: InputDefect) -> Decision {
     decision.reason = Reason::EvaluationError;
     decision.errors.push(DecisionError::Input(defect));
     decision

@@ -5,10 +5,10 @@ use crate::v1::AuditLeaf;
 use bytes::Bytes;
 use prost::Message;
 
-/// Longest leaf, bytes.
+/// Maximum size of an encoded leaf, in bytes.
 pub const LEAF_BYTES_MAX: usize = 8 * 1024;
 
-/// Bytes that are not a valid leaf.
+/// The error for bytes that are not a valid audit leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the audit leaf is too long, cut short, or not in canonical form")]
 pub struct BadLeaf;
@@ -30,12 +30,12 @@ pub fn decode(bytes: Bytes) -> Result<AuditLeaf, BadLeaf> {
     Ok(leaf)
 }
 
-/// The name under which a node cosigns the checkpoints of others (C2SP tlog-cosignature).
+/// Returns the name under which a node cosigns other nodes' checkpoints (C2SP tlog-cosignature).
 pub fn witness(cluster: crate::ids::ClusterId, node: u16) -> String {
     format!("symbolon.invalid/{cluster}/witness/{node}")
 }
 
-/// The origin line of a node's checkpoints (C2SP tlog-checkpoint).
+/// Returns the origin line of a node's checkpoints (C2SP tlog-checkpoint).
 pub fn origin(cluster: crate::ids::ClusterId, node: u16) -> String {
     format!("symbolon.invalid/{cluster}/audit/{node}")
 }

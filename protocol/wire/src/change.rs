@@ -2,15 +2,15 @@
 
 use crate::v1;
 
-/// Kinds of changes. A number never changes its meaning.
+/// The kind of a change to a secret. Its number on the wire never changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ChangeKind {
     /// A version was written.
     Put,
-    /// Versions were hidden.
+    /// Versions were deleted, which hides them from readers.
     Delete,
-    /// Versions were shown again.
+    /// Deleted versions were made visible again.
     Undelete,
     /// Versions were destroyed.
     Destroy,
@@ -21,7 +21,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// The kind for a number from the wire.
+    /// Returns the kind for a number from the wire.
     #[must_use]
     pub fn from_number(number: u32) -> Self {
         match number {
@@ -34,7 +34,7 @@ impl ChangeKind {
         }
     }
 
-    /// Its number.
+    /// Returns the kind's number on the wire.
     #[must_use]
     pub fn number(self) -> u32 {
         match self {
@@ -47,7 +47,7 @@ impl ChangeKind {
         }
     }
 
-    /// Its name: the verb that makes such a change.
+    /// Returns the kind's name, which is the command that makes such a change.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,12 +66,12 @@ impl ChangeKind {
 pub enum Target {
     /// The secret at this path.
     Secret(String),
-    /// Everything below this folder; empty: the tenant's root.
+    /// Everything below this folder. An empty path is the tenant's root.
     Folder(String),
 }
 
 impl Target {
-    /// The target of a request. Does not check its path.
+    /// Returns the target of a watch request, without validating its path.
     #[must_use]
     pub fn of(request: &v1::WatchRequest) -> Self {
         match request.folder {
@@ -80,7 +80,7 @@ impl Target {
         }
     }
 
-    /// Its path, without a slash at the end.
+    /// Returns the target's path, without a trailing slash.
     #[must_use]
     pub fn path(&self) -> &str {
         match self {
@@ -88,20 +88,20 @@ impl Target {
         }
     }
 
-    /// Whether it is a folder.
+    /// Returns whether the target is a folder.
     #[must_use]
     pub fn is_folder(&self) -> bool {
         matches!(self, Self::Folder(_))
     }
 
-    /// Whether the target includes a change at `path`.
+    /// Returns whether the target includes a change at `path`.
     #[must_use]
     pub fn covers(&self, path: &str) -> bool {
         match self {
-            Self::Secret(own) => own == path,
-            Self::Folder(own) if own.is_empty() => true,
-            Self::Folder(own) => path
-                .strip_prefix(own.as_str())
+            Self::Secret(secret) => secret == path,
+            Self::Folder(folder) if folder.is_empty() => true,
+            Self::Folder(folder) => path
+                .strip_prefix(folder.as_str())
                 .is_some_and(|rest| rest.starts_with('/')),
         }
     }

@@ -4,7 +4,7 @@
 //! to the same bytes is refused, so that unknown and repeated fields cannot hide.
 
 use crate::Code;
-use crate::frame::{self, DEPTH, FrameError};
+use crate::frame::{self, NESTING_DEPTH, FrameError};
 use crate::ids::{ClusterId, PrincipalId};
 use crate::limits::{COMMAND_BYTES_MAX, FIELDS_MAX, SIGNATURES_MAX};
 use crate::v1::{self, command_body::Payload};
@@ -18,13 +18,13 @@ const SIGNING_LABEL: &[u8] = b"symbolon/v1/command";
 /// Why the bytes are not a valid command. None of these reasons depends on state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Longer than its limit; refused before parsing.
+    /// The command exceeds the size limit, and is rejected before parsing.
     #[error("the command has {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed")]
     TooLarge {
-        /// Its length.
+        /// The command's size in bytes.
         bytes: usize,
     },
-    /// Not protobuf.
+    /// The bytes are not valid protobuf.
     #[error("the command is cut short or is not protobuf")]
     NotProtobuf,
     /// The body does not re-encode to the same bytes.
@@ -33,29 +33,29 @@ pub enum CommandError {
     /// An unknown protocol version.
     #[error("the command is of protocol {found}; this node speaks {}", crate::PROTOCOL)]
     UnknownProtocol {
-        /// The command's version.
+        /// The command's protocol version.
         found: u32,
     },
     /// A field of fixed length has the wrong length.
     #[error("field '{field}' must have {expected} bytes and has {found}")]
     FieldLength {
-        /// The field.
+        /// The field's name.
         field: &'static str,
-        /// Its required length.
+        /// The required length in bytes.
         expected: usize,
-        /// Its actual length.
+        /// The actual length in bytes.
         found: usize,
     },
     /// No payload, or one of a kind that this build does not know.
     #[error("the command is of a kind that this node does not know")]
     UnknownKind,
-    /// No signature.
+    /// The command has no signature.
     #[error("the command carries no signature")]
     Unsigned,
     /// More signatures than any roster needs.
     #[error("the command carries {found} signatures; at most {SIGNATURES_MAX} are allowed")]
     TooManySignatures {
-        /// How many.
+        /// The number of signatures.
         found: usize,
     },
     /// One key signs twice.
@@ -68,7 +68,7 @@ pub enum CommandError {
 pub struct CommandSignature {
     /// SHA-256 of the signer's SubjectPublicKeyInfo.
     pub key: Hash,
-    /// Over [`signing_bytes`].
+    /// The P-256 signature over [`signing_bytes`].
     pub signature: [u8; 64],
 }
 
@@ -81,13 +81,13 @@ pub struct ParsedCommand {
     pub cluster: ClusterId,
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// 32 random bytes; for a put also the write nonce.
+    /// 32 random bytes. For a put, they are also the write nonce.
     pub nonce: [u8; 32],
-    /// Log time after which the command is invalid, ms.
+    /// The log time in ms after which the command is invalid.
     pub expires_ms: u64,
     /// The command itself.
     pub payload: Payload,
-    /// Its signatures, no key twice.
+    /// The command's signatures, at most one per key.
     pub signatures: Vec<CommandSignature>,
 }
 
@@ -101,8 +101,8 @@ impl ParsedCommand {
         Self::from_message(command)
     }
 
-    /// The same for a command inside another message. The limit is that of [`ParsedCommand::parse`], for the whole
-    /// command, so that this accepts nothing that apply refuses.
+    /// Parses a command that was embedded in another message. The size limit is that of [`ParsedCommand::parse`], for
+    /// the whole command, so that this accepts nothing that the state machine rejects.
     pub fn from_message(command: v1::Command) -> Result<Self, CommandError> {
         let bytes = command.encoded_len();
         if bytes > COMMAND_BYTES_MAX {
@@ -112,7 +112,8 @@ impl ParsedCommand {
         if body.protocol != crate::PROTOCOL {
             return Err(CommandError::UnknownProtocol { found: body.protocol });
         }
-        // Before the canonical form: a kind from a later version reads as an unknown field, but has its own error.
+        // Check this before the canonical form: a kind from a later version reads as an unknown field, but has its own
+        // error.
         if body.payload.is_none() {
             return Err(CommandError::UnknownKind);
         }
@@ -131,21 +132,22 @@ impl ParsedCommand {
         })
     }
 
-    /// Refuses an encoded command whose body has more fields than any real one, before it is decoded. Apply accepts
-    /// such a command, though it costs a node some memory for a moment: the result of a command must never change.
+    /// Rejects an encoded command whose body has more fields than any real one, before it is decoded. The state machine
+    /// still accepts such a command, although it briefly costs a node some memory, because the result of a command must
+    /// never change.
     ///
     /// # Errors
     /// [`FrameError::TooManyFields`].
     pub fn check_fields(command: &[u8]) -> Result<(), FrameError> {
-        frame::check_fields(command, DEPTH + 1, FIELDS_MAX)
+        frame::check_fields(command, NESTING_DEPTH + 1, FIELDS_MAX)
     }
 
-    /// SHA-256 of the body, which idempotency compares.
+    /// Returns the SHA-256 hash of the body, by which a retry is recognized.
     pub fn body_hash(&self) -> Hash {
         sha256(&self.body_bytes)
     }
 
-    /// The command's id.
+    /// Returns the command's id.
     pub fn id(&self) -> CommandId {
         CommandId {
             principal: self.principal,
@@ -155,19 +157,19 @@ impl ParsedCommand {
     }
 }
 
-/// Identifies a command. Apply records the outcome under it, and a retry must match it.
+/// The identity of a command. The state machine records the outcome under it, and a retry must match it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandId {
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// Its nonce.
+    /// The command's nonce.
     pub nonce: [u8; 32],
-    /// SHA-256 of its body.
+    /// The SHA-256 hash of the command's body.
     pub body_hash: Hash,
 }
 
 impl CommandId {
-    /// The id of a command whose form is not checked otherwise.
+    /// Returns the id of a command, without validating the rest of it.
     pub fn of(command: &v1::Command) -> Result<Self, CommandError> {
         let body = v1::CommandBody::decode(command.body.clone()).map_err(|_| CommandError::NotProtobuf)?;
         Ok(Self {
@@ -177,7 +179,7 @@ impl CommandId {
         })
     }
 
-    /// The message that asks for this command's outcome.
+    /// Returns the message that asks for this command's outcome.
     pub fn to_message(self) -> v1::CommandRef {
         v1::CommandRef {
             principal: Bytes::copy_from_slice(self.principal.bytes()),
@@ -186,17 +188,18 @@ impl CommandId {
         }
     }
 
-    /// The id in a message that asks for an outcome.
-    pub fn from_message(asked: &v1::CommandRef) -> Result<Self, CommandError> {
+    /// Parses the id from a message that asks for an outcome.
+    pub fn from_message(reference: &v1::CommandRef) -> Result<Self, CommandError> {
         Ok(Self {
-            principal: PrincipalId(fixed("principal", &asked.principal)?),
-            nonce: fixed("nonce", &asked.nonce)?,
-            body_hash: fixed("body_hash", &asked.body_hash)?,
+            principal: PrincipalId(fixed("principal", &reference.principal)?),
+            nonce: fixed("nonce", &reference.nonce)?,
+            body_hash: fixed("body_hash", &reference.body_hash)?,
         })
     }
 }
 
-/// Whether apply may refuse with this code before it looks up the nonce. Then it records nothing.
+/// Returns whether the state machine may reject a command with this code before it looks up the nonce, in which case it
+/// records nothing.
 pub fn may_leave_no_record(code: Code) -> bool {
     use Code::{
         BadSignature, Expired, Malformed, NonceReused, TooFewSignatures, TooManyCommands, UnknownKey, UnknownVersion,
@@ -216,28 +219,28 @@ pub fn may_leave_no_record(code: Code) -> bool {
     )
 }
 
-fn parse_signatures(found: &[v1::CommandSignature]) -> Result<Vec<CommandSignature>, CommandError> {
-    if found.is_empty() {
+fn parse_signatures(messages: &[v1::CommandSignature]) -> Result<Vec<CommandSignature>, CommandError> {
+    if messages.is_empty() {
         return Err(CommandError::Unsigned);
     }
-    if found.len() > SIGNATURES_MAX {
-        return Err(CommandError::TooManySignatures { found: found.len() });
+    if messages.len() > SIGNATURES_MAX {
+        return Err(CommandError::TooManySignatures { found: messages.len() });
     }
-    let mut signatures: Vec<CommandSignature> = Vec::with_capacity(found.len());
-    for one in found {
-        let key = fixed("key", &one.key)?;
+    let mut signatures: Vec<CommandSignature> = Vec::with_capacity(messages.len());
+    for message in messages {
+        let key = fixed("key", &message.key)?;
         if signatures.iter().any(|earlier| earlier.key == key) {
             return Err(CommandError::SignedTwice);
         }
         signatures.push(CommandSignature {
             key,
-            signature: fixed("signature", &one.signature)?,
+            signature: fixed("signature", &message.signature)?,
         });
     }
     Ok(signatures)
 }
 
-/// A field of fixed length, or an error that names it.
+/// Converts a field to a fixed-length array, or returns an error that names the field.
 pub fn fixed<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N], CommandError> {
     bytes.try_into().map_err(|_| CommandError::FieldLength {
         field,
@@ -246,12 +249,12 @@ pub fn fixed<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N
     })
 }
 
-/// The bytes that each signer of a command signs.
+/// Returns the bytes that each signer of a command signs.
 pub fn signing_bytes(body: &[u8]) -> Vec<u8> {
     enc(&[SIGNING_LABEL, body])
 }
 
-/// Encodes a body. These bytes are signed, sent and kept.
+/// Encodes a command body. These exact bytes are signed, sent and stored.
 pub fn encode_body(
     cluster: ClusterId,
     principal: PrincipalId,

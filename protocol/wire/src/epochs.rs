@@ -1,5 +1,5 @@
-//! Epochs: each roster begins one. A version opens under the roster that it was shared for: the newest one, or an earlier one
-//! whose nodes still hold its fragments.
+//! Epochs: each roster begins one. A version is decrypted under the roster that it was shared for: the newest one, or
+//! an earlier one whose nodes still hold its fragments.
 
 use crate::roster::Roster;
 use crate::rosters::Rosters;
@@ -10,19 +10,20 @@ use symbolon_crypto::dealing::{BadSharing, LagrangeTable, Sharing};
 /// A roster, and how values are shared among its nodes.
 #[derive(Debug, Clone)]
 pub struct Epoch {
-    /// The roster.
+    /// The roster that begins this epoch.
     pub roster: Arc<Roster>,
-    /// The sharing.
+    /// The secret sharing parameters for the roster's nodes.
     pub sharing: Sharing,
-    /// Nodes combine no fragments, and most clients none of an earlier epoch.
+    /// The Lagrange coefficients, computed on first use: nodes never combine fragments, and most clients combine none
+    /// of an earlier epoch.
     lagrange: OnceLock<LagrangeTable>,
 }
 
 impl Epoch {
-    /// The epoch that this roster begins.
+    /// Returns the epoch that this roster begins.
     ///
     /// # Errors
-    /// [`BadSharing`]; a verified roster has none.
+    /// [`BadSharing`], which cannot occur for a verified roster.
     pub fn of(roster: Arc<Roster>) -> Result<Self, BadSharing> {
         let (n, t) = (roster.n(), roster.threshold);
         let sharing = Sharing::new(roster.version, roster.hash, n, t, roster.indices())?;
@@ -33,7 +34,7 @@ impl Epoch {
         })
     }
 
-    /// For combining its fragments.
+    /// Returns the Lagrange coefficients for combining this epoch's fragments.
     pub fn lagrange(&self) -> &LagrangeTable {
         self.lagrange.get_or_init(|| LagrangeTable::new(&self.sharing))
     }
@@ -49,10 +50,10 @@ pub struct Epochs {
 }
 
 impl Epochs {
-    /// Those of these rosters.
+    /// Builds the epochs from a cluster's roster history.
     ///
     /// # Errors
-    /// [`BadSharing`]; verified rosters have none.
+    /// [`BadSharing`], which cannot occur for verified rosters.
     pub fn of(rosters: &Rosters) -> Result<Self, BadSharing> {
         let newest = rosters.newest();
         let earlier = rosters.all().filter(|roster| roster.version < newest.version);
@@ -65,34 +66,35 @@ impl Epochs {
         })
     }
 
-    /// The rosters.
+    /// Returns the roster history.
     #[must_use]
     pub fn rosters(&self) -> &Rosters {
         &self.rosters
     }
 
-    /// Who sits where.
+    /// Returns every node's seat.
     #[must_use]
     pub fn seats(&self) -> &Seats {
         &self.seats
     }
 
-    /// The point at which `node` holds a fragment of this epoch: its own index, or that of the node whose seat it took.
+    /// Returns the Shamir evaluation point at which `node` holds a fragment of this epoch: its own index, or that of
+    /// the node whose seat it took.
     #[must_use]
     pub fn point(&self, epoch: &Epoch, node: u16) -> Option<u16> {
         self.seats.holder(&epoch.roster, self.seats.seat(node)?)
     }
 
-    /// The one in force, for which new versions are dealt.
+    /// Returns the current epoch, for which new versions are dealt.
     #[must_use]
     pub fn newest(&self) -> &Epoch {
         &self.newest
     }
 
-    /// The epoch with this number.
+    /// Returns the epoch with this number.
     #[must_use]
     pub fn get(&self, epoch: u64) -> Option<&Epoch> {
         let mut all = self.earlier.iter().chain([&self.newest]);
-        all.find(|one| one.roster.version == epoch)
+        all.find(|candidate| candidate.roster.version == epoch)
     }
 }

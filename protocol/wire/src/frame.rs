@@ -7,51 +7,54 @@ use crate::limits::FIELDS_MAX;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// ALPN of clients: names the protocol version, so that it is negotiated in the handshake.
+/// The ALPN protocol of clients. It includes the protocol version, so that this is negotiated in the handshake.
 pub const ALPN_CLIENT: &[u8] = b"symbolon/1";
-/// ALPN between nodes.
+/// The ALPN protocol between nodes.
 pub const ALPN_PEER: &[u8] = b"symbolon-peer/1";
-/// ALPN of operators who unseal. A sealed node answers no other.
+/// The ALPN protocol of operators who unseal a node. A sealed node answers no other protocol.
 pub const ALPN_UNSEAL: &[u8] = b"symbolon-unseal/1";
 
-/// With this code, a sealed node closes all connections but operators'; the reason says what it waits for.
+/// The QUIC close code with which a sealed node closes all connections except those of operators. The close reason says
+/// what the node is waiting for.
 pub const CLOSED_SEALED: u32 = 7;
-/// How that reason begins while the node could not start, even if it were opened.
+/// The prefix of that close reason while a full disk would keep the node from starting even if it were unsealed.
 pub const NO_ROOM: &str = "its disk is full";
-/// With this code, a node closes an unseal connection whose key is not an operator's.
+/// The QUIC close code for an unseal connection whose key does not belong to an operator.
 pub const CLOSED_NO_OPERATOR: u32 = 8;
-/// With this code, a node closes its connections because other nodes are in force. It goes on among them at once.
+/// The QUIC close code with which a node closes its connections because the cluster's nodes have changed. It continues
+/// immediately with the new set of nodes.
 pub const CLOSED_OTHER_NODES: u32 = 9;
 
-/// The server name that a client requests. It says which node is meant, and is compared only with the roster.
+/// Returns the TLS server name that a client requests. It identifies the node, and is compared only with the roster.
 pub fn server_name(node: u16) -> String {
     format!("node-{node}.symbolon.invalid")
 }
 
-/// A frame that does not decode.
+/// The reason why a frame cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than the limit.
+    /// The frame exceeds the size limit.
     #[error("the message has {bytes} bytes; at most {limit} are allowed")]
     TooLarge {
-        /// Its length.
+        /// The frame's size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum size in bytes.
         limit: usize,
     },
     /// More fields than any message of a client or node has.
     #[error("the message has more than {limit} fields")]
     TooManyFields {
-        /// The limit.
+        /// The maximum number of fields.
         limit: usize,
     },
-    /// Ends early, or is not protobuf.
+    /// The frame is truncated, or is not protobuf.
     #[error("the message is cut short or is not protobuf")]
     NotProtobuf,
 }
 
-/// How deep messages with repeated messages are nested. Texts and values of clients and authors are no such messages.
-pub(crate) const DEPTH: usize = 3;
+/// The maximum nesting depth of messages that contain repeated messages. Texts and values from clients are not such
+/// messages.
+pub(crate) const NESTING_DEPTH: usize = 3;
 
 /// Decodes `bytes`, at most `limit` of them. Checks size and number of fields before parsing, because two bytes on the
 /// wire can become a message of hundreds of bytes in memory.
@@ -62,24 +65,25 @@ pub fn decode<M: Message + Default>(bytes: bytes::Bytes, limit: usize) -> Result
             limit,
         });
     }
-    check_fields(&bytes, DEPTH, FIELDS_MAX)?;
+    check_fields(&bytes, NESTING_DEPTH, FIELDS_MAX)?;
     M::decode(bytes).map_err(|_| FrameError::NotProtobuf)
 }
 
-/// Refuses bytes that may be a message with more than `limit` fields, counted over `depth` levels of nesting.
+/// Rejects bytes that may be a message with more than `limit` fields, counted over `depth` levels of nesting.
 pub(crate) fn check_fields(bytes: &[u8], depth: usize, limit: usize) -> Result<(), FrameError> {
-    let mut left = limit;
-    count(bytes, depth, &mut left);
-    if left == 0 {
+    let mut remaining = limit;
+    count_fields(bytes, depth, &mut remaining);
+    if remaining == 0 {
         return Err(FrameError::TooManyFields { limit });
     }
     Ok(())
 }
 
-/// Subtracts the fields of a possible message from `left`. Bytes that are no message soon fail to parse.
-fn count(mut bytes: &[u8], depth: usize, left: &mut usize) {
-    while !bytes.is_empty() && *left > 0 {
-        *left -= 1;
+/// Subtracts the number of fields in a possible message from `remaining`. Bytes that are not a message soon fail to
+/// parse.
+fn count_fields(mut bytes: &[u8], depth: usize, remaining: &mut usize) {
+    while !bytes.is_empty() && *remaining > 0 {
+        *remaining -= 1;
         let Ok((_, wire_type)) = decode_key(&mut bytes) else {
             return;
         };
@@ -95,7 +99,7 @@ fn count(mut bytes: &[u8], depth: usize, left: &mut usize) {
             return;
         };
         if wire_type == WireType::LengthDelimited && depth > 1 {
-            count(inner, depth - 1, left);
+            count_fields(inner, depth - 1, remaining);
         }
         bytes = rest;
     }

@@ -41,14 +41,18 @@ pub use prost::Message;
 /// The protocol version that this build speaks. Negotiated by ALPN ([`frame::ALPN_CLIENT`], [`frame::ALPN_PEER`]).
 pub const PROTOCOL: u32 = 1;
 
-/// The formats that a client of this build knows, for nodes to count who would be left behind by newer ones. 0: the first.
-/// 1: rosters after genesis, and versions that were shared anew for their nodes. 2: it deals values so that a node's lost fragment
-/// can be computed and proven. 3: a node that replaced another holds earlier fragments at that one's point, and watches go on when
-/// nodes are replaced.
+/// The newest data formats that a client of this build supports. Nodes use it to count the clients that newer formats
+/// would leave behind.
+///
+/// - 0: the original formats.
+/// - 1: rosters after genesis, and versions that were reshared for their nodes.
+/// - 2: the client deals values so that a node's lost fragment can be computed and proven.
+/// - 3: a node that replaced another holds earlier fragments at that node's point, and watches continue when nodes are
+///   replaced.
 pub const CLIENT_FORMATS: u32 = 3;
 
 impl From<v1::request::Kind> for v1::Request {
-    /// A request as a client of this build sends it.
+    /// Builds a request as a client of this build sends it.
     fn from(kind: v1::request::Kind) -> Self {
         Self {
             formats: CLIENT_FORMATS,

@@ -14,10 +14,10 @@ use crate::v1::{self, command_body::Payload};
 /// Why a change of operators is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadChange {
-    /// Not a change of operators.
+    /// The command is not a change of operators.
     #[error("the command does not change operators")]
     OtherKind,
-    /// Not a command.
+    /// The command is malformed.
     #[error(transparent)]
     Command(#[from] CommandError),
     /// The change is based on operators that have changed since.
@@ -29,9 +29,9 @@ pub enum BadChange {
     /// Too few operators have signed. Other signatures do not count.
     #[error("{found} of {needed} operators have signed")]
     Signatures {
-        /// Valid signatures of operators.
+        /// The number of valid operator signatures.
         found: usize,
-        /// Needed signatures.
+        /// The number of required signatures.
         needed: u32,
     },
 }
@@ -41,18 +41,18 @@ pub enum BadChange {
 pub struct Operators {
     /// All operators.
     pub list: Vec<Operator>,
-    /// Signatures for a change of operators (m).
+    /// The number of signatures required to change the operators (m).
     pub needed: u32,
-    /// Signatures for a change of policies.
+    /// The number of signatures required to change the policies.
     pub policy_signatures: u32,
-    /// Signatures for a change of identities.
+    /// The number of signatures required to change identities.
     pub identity_signatures: u32,
-    /// Hash of the newest change's body; before the first, that of the roster.
+    /// The hash of the newest change's body, or the roster's hash if there was no change yet.
     pub head: Hash,
 }
 
 impl Operators {
-    /// The operators of the genesis roster.
+    /// Returns the operators that a roster lists.
     #[must_use]
     pub fn of_roster(roster: &Roster) -> Self {
         Self {
@@ -64,13 +64,13 @@ impl Operators {
         }
     }
 
-    /// Whether this is an operator's key.
+    /// Returns whether this key belongs to an operator.
     #[must_use]
     pub fn has(&self, key: &VerifyingKey) -> bool {
         self.list.iter().any(|operator| operator.key == *key)
     }
 
-    /// The operators after a change. The caller checks its signatures.
+    /// Returns the operators after a change. The caller verifies its signatures.
     ///
     /// # Errors
     /// [`BadChange::Outdated`], [`BadChange::Form`].
@@ -125,7 +125,7 @@ impl Operators {
     /// [`BadChange::Signatures`].
     pub fn check_signatures(&self, command: &ParsedCommand, verify: &dyn Verify) -> Result<(), BadChange> {
         let signed = signing_bytes(&command.body_bytes);
-        let right = command.signatures.iter().filter_map(|signature| {
+        let valid_signers = command.signatures.iter().filter_map(|signature| {
             let operator = self
                 .list
                 .iter()
@@ -133,7 +133,7 @@ impl Operators {
             verify.p256(&operator.key, &signed, &signature.signature).ok()?;
             Some(operator.id)
         });
-        let found = right.collect::<BTreeSet<_>>().len();
+        let found = valid_signers.collect::<BTreeSet<_>>().len();
         match u32::try_from(found).is_ok_and(|found| found >= self.needed) {
             true => Ok(()),
             false => Err(BadChange::Signatures {
@@ -143,7 +143,7 @@ impl Operators {
         }
     }
 
-    /// The change from these operators to `next`.
+    /// Returns the change from these operators to `next`.
     #[must_use]
     pub fn change_to(&self, next: &Self) -> v1::SetOperators {
         v1::SetOperators {

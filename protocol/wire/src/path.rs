@@ -13,7 +13,7 @@ use crate::limits::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SEGMENT_BYTES_MAX};
 use std::fmt;
 use unicode_normalization::UnicodeNormalization;
 
-/// Why a name is refused. Messages say where, and what to write instead where that is clear.
+/// The reason why a path or name is invalid. Messages give the position and, where it is clear, what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadPath {
     /// The path has no characters.
@@ -22,41 +22,41 @@ pub enum BadPath {
     /// More than 512 bytes.
     #[error("the path has {bytes} bytes; at most {PATH_BYTES_MAX} are allowed")]
     TooLong {
-        /// Its length.
+        /// The path's length in bytes.
         bytes: usize,
     },
     /// More than 16 segments.
     #[error("the path is {depth} or more segments deep; at most {PATH_SEGMENTS_MAX} are allowed")]
     TooDeep {
-        /// Where counting stopped.
+        /// The number of segments at which counting stopped.
         depth: usize,
     },
     /// One segment has more than 64 bytes.
     #[error("segment {segment} has {bytes} bytes; at most {SEGMENT_BYTES_MAX} are allowed")]
     SegmentTooLong {
-        /// Its place, from 1.
+        /// The segment's position, starting at 1.
         segment: usize,
-        /// Its length.
+        /// The segment's length in bytes.
         bytes: usize,
     },
     /// `//`, or a slash at either end.
     #[error("segment {segment} is empty: no '//' and no '/' at either end")]
     EmptySegment {
-        /// Its place, from 1.
+        /// The segment's position, starting at 1.
         segment: usize,
     },
-    /// `.` or `..`.
+    /// A segment is `.` or `..`.
     #[error("segment {segment} is '{dots}', which other systems read as a step")]
     DotSegment {
-        /// Its place, from 1.
+        /// The segment's position, starting at 1.
         segment: usize,
         /// The segment.
         dots: &'static str,
     },
-    /// `A`–`Z`.
+    /// An upper-case letter, `A`–`Z`.
     #[error("character {position} is the capital '{found}'; paths are lower case (write '{instead}')")]
     Capital {
-        /// Its place, from 1.
+        /// The character's position, starting at 1.
         position: usize,
         /// The letter.
         found: char,
@@ -66,21 +66,21 @@ pub enum BadPath {
     /// A percent sign, as in `%2e`.
     #[error("character {position} is '%': paths are never percent-encoded")]
     Percent {
-        /// Its place, from 1.
+        /// The character's position, starting at 1.
         position: usize,
     },
     /// A control character.
     #[error("character {position} is the control character U+{code:04X}")]
     Control {
-        /// Its place, from 1.
+        /// The character's position, starting at 1.
         position: usize,
         /// Its code point.
         code: u32,
     },
-    /// Outside ASCII; `looks_like` is set if the character imitates an allowed one.
+    /// A character outside ASCII. `looks_like` is set if it imitates an allowed one.
     #[error("character {position} (U+{code:04X}) is not ASCII{}", looks_like.map(|c| format!("; it only looks like '{c}'")).unwrap_or_default())]
     NotAscii {
-        /// Its place, from 1.
+        /// The character's position, starting at 1.
         position: usize,
         /// Its code point.
         code: u32,
@@ -90,7 +90,7 @@ pub enum BadPath {
     /// Any other ASCII character.
     #[error("character {position} is '{found}'; allowed are a-z 0-9 - _ . and / between segments")]
     NotAllowed {
-        /// Its place, from 1.
+        /// The character's position, starting at 1.
         position: usize,
         /// The character.
         found: char,
@@ -101,7 +101,7 @@ pub enum BadPath {
 }
 
 impl BadPath {
-    /// The same with places counted in a longer text, in which `before` characters precede the checked one.
+    /// Shifts the error's character position, for a path that follows `before` characters in a longer text.
     #[must_use]
     pub fn after(mut self, before: usize) -> Self {
         match &mut self {
@@ -123,21 +123,21 @@ pub struct Path(String);
 impl Path {
     /// Checks `text` against the grammar. The cost is bounded, because the length is checked first.
     pub fn parse(text: &str) -> Result<Self, BadPath> {
-        check(text)?;
+        check_grammar(text)?;
         Ok(Self(text.to_owned()))
     }
 
-    /// The text.
+    /// Returns the path as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The folder (empty at the root) and the last segment.
+    /// Splits the path into its folder (empty at the root) and its last segment.
     pub fn split(&self) -> (&str, &str) {
         self.0.rsplit_once('/').unwrap_or(("", &self.0))
     }
 
-    /// The folders above, outermost first: `a/b/c` gives `a`, `a/b`.
+    /// Returns the folders that contain this path, outermost first: `a/b/c` gives `a` and `a/b`.
     pub fn folders(&self) -> impl Iterator<Item = &str> {
         self.0.match_indices('/').filter_map(|(at, _)| self.0.get(..at))
     }
@@ -160,22 +160,23 @@ impl fmt::Debug for Path {
 pub struct SpiffeId(String);
 
 impl SpiffeId {
-    /// Checks `text` as a user typed it: errors count its characters from the first one.
+    /// Parses `text` as a user typed it: positions in errors count from its first character.
     pub fn parse_typed(text: &str) -> Result<Self, BadPath> {
-        Self::parse(text).map_err(|bad| bad.after("spiffe://".len()))
+        Self::parse(text).map_err(|error| error.after("spiffe://".len()))
     }
 
-    /// Checks `text`. Errors count the characters behind `spiffe://`: the state records them, so they stay as they are.
+    /// Parses `text`. Positions in errors count from the end of `spiffe://`. This must not change, because the
+    /// replicated state records these errors.
     pub fn parse(text: &str) -> Result<Self, BadPath> {
         let rest = text.strip_prefix("spiffe://").ok_or(BadPath::NotSpiffe)?;
-        check(rest)?;
+        check_grammar(rest)?;
         if !rest.contains('/') {
             return Err(BadPath::NotSpiffe);
         }
         Ok(Self(text.to_owned()))
     }
 
-    /// The text.
+    /// Returns the SPIFFE ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -187,18 +188,18 @@ impl fmt::Display for SpiffeId {
     }
 }
 
-fn check(text: &str) -> Result<(), BadPath> {
+fn check_grammar(text: &str) -> Result<(), BadPath> {
     if text.is_empty() {
         return Err(BadPath::Empty);
     }
     if text.len() > PATH_BYTES_MAX {
         return Err(BadPath::TooLong { bytes: text.len() });
     }
-    for (at, found) in text.chars().enumerate() {
-        check_character(at + 1, found)?;
+    for (index, character) in text.chars().enumerate() {
+        check_character(index + 1, character)?;
     }
-    for (at, segment) in text.split('/').enumerate() {
-        let number = at + 1;
+    for (index, segment) in text.split('/').enumerate() {
+        let number = index + 1;
         if number > PATH_SEGMENTS_MAX {
             return Err(BadPath::TooDeep { depth: number });
         }
@@ -228,35 +229,35 @@ fn check(text: &str) -> Result<(), BadPath> {
     Ok(())
 }
 
-fn check_character(position: usize, found: char) -> Result<(), BadPath> {
-    match found {
+fn check_character(position: usize, character: char) -> Result<(), BadPath> {
+    match character {
         'a'..='z' | '0'..='9' | '-' | '_' | '.' | '/' => Ok(()),
         'A'..='Z' => Err(BadPath::Capital {
             position,
-            found,
-            instead: found.to_ascii_lowercase(),
+            found: character,
+            instead: character.to_ascii_lowercase(),
         }),
         '%' => Err(BadPath::Percent { position }),
         control if control.is_control() => Err(BadPath::Control {
             position,
             code: u32::from(control),
         }),
-        ascii if ascii.is_ascii() => Err(BadPath::NotAllowed { position, found }),
+        ascii if ascii.is_ascii() => Err(BadPath::NotAllowed { position, found: character }),
         other => Err(BadPath::NotAscii {
             position,
             code: u32::from(other),
-            looks_like: ascii_twin(other),
+            looks_like: ascii_lookalike(other),
         }),
     }
 }
 
-/// The ASCII character that `found` imitates: by compatibility normalisation (full-width forms), or one of the common
-/// Cyrillic and Greek twins. Only for the message; every character outside ASCII is refused.
-fn ascii_twin(found: char) -> Option<char> {
-    if let Some(first) = found.nfkd().next().filter(char::is_ascii_graphic) {
+/// Returns the ASCII character that `character` imitates, either by compatibility normalisation (full-width forms) or
+/// as a common Cyrillic or Greek homoglyph. It is used only for the message; every character outside ASCII is rejected.
+fn ascii_lookalike(character: char) -> Option<char> {
+    if let Some(first) = character.nfkd().next().filter(char::is_ascii_graphic) {
         return Some(first);
     }
-    Some(match found {
+    Some(match character {
         'а' | 'α' => 'a',
         'с' | 'ϲ' => 'c',
         'е' => 'e',

@@ -1,7 +1,8 @@
-//! Answers between nodes that carry key material: masked parts of a fragment, and mask keys. It follows the message in a field that
-//! no generated type has, so that none can print it. A build that does not know the field skips it.
+//! Responses between nodes that carry key material: masked parts of a fragment, and mask keys. The key material follows
+//! the message in a protobuf field that no generated type has, so that none can print it. A build that does not know
+//! the field skips it.
 
-use crate::frame::{DEPTH, FrameError, check_fields};
+use crate::frame::{NESTING_DEPTH, FrameError, check_fields};
 use crate::limits::{FIELDS_MAX, PEER_ANSWER_BYTES_MAX};
 use crate::v1;
 use bytes::Bytes;
@@ -10,9 +11,9 @@ use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_va
 use symbolon_crypto::secret::SecretBytes;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-const FIELD: u32 = 100;
-/// Longest key and length of a field.
-const BEFORE: usize = 12;
+const SECRET_FIELD: u32 = 100;
+/// Maximum size in bytes of a protobuf field's key and length prefix.
+const FIELD_HEADER_BYTES_MAX: usize = 12;
 
 #[derive(Zeroize, ZeroizeOnDrop)]
 struct Frame(Vec<u8>);
@@ -23,41 +24,41 @@ impl AsRef<[u8]> for Frame {
     }
 }
 
-/// Encodes an answer with `secret` behind it. The bytes are wiped once they are sent.
+/// Encodes a response followed by `secret`. The bytes are wiped once they are sent.
 pub fn encode(message: &v1::PeerResponse, secret: &SecretBytes) -> Bytes {
-    let mut frame = Vec::with_capacity(message.encoded_len() + BEFORE + secret.len());
+    let mut frame = Vec::with_capacity(message.encoded_len() + FIELD_HEADER_BYTES_MAX + secret.len());
     message.encode_raw(&mut frame);
-    encode_key(FIELD, WireType::LengthDelimited, &mut frame);
+    encode_key(SECRET_FIELD, WireType::LengthDelimited, &mut frame);
     encode_varint(secret.len() as u64, &mut frame);
     frame.extend_from_slice(secret.expose());
     Bytes::from_owner(Frame(frame))
 }
 
-/// Decodes an answer and what follows it, which is empty behind most answers, and wipes the buffer.
+/// Decodes a response and the secret that follows it, which is empty for most responses, and wipes the buffer.
 ///
 /// # Errors
 /// [`FrameError`].
 pub fn decode(mut frame: Vec<u8>) -> Result<(v1::PeerResponse, SecretBytes), FrameError> {
-    let decoded = split(&frame);
+    let decoded = parse_frame(&frame);
     frame.zeroize();
     decoded
 }
 
-fn split(frame: &[u8]) -> Result<(v1::PeerResponse, SecretBytes), FrameError> {
+fn parse_frame(frame: &[u8]) -> Result<(v1::PeerResponse, SecretBytes), FrameError> {
     if frame.len() > PEER_ANSWER_BYTES_MAX {
         return Err(FrameError::TooLarge {
             bytes: frame.len(),
             limit: PEER_ANSWER_BYTES_MAX,
         });
     }
-    let (message, secret) = halves(frame).ok_or(FrameError::NotProtobuf)?;
-    check_fields(message, DEPTH, FIELDS_MAX)?;
+    let (message, secret) = split_off_secret(frame).ok_or(FrameError::NotProtobuf)?;
+    check_fields(message, NESTING_DEPTH, FIELDS_MAX)?;
     let message = v1::PeerResponse::decode(Bytes::copy_from_slice(message)).map_err(|_| FrameError::NotProtobuf)?;
     Ok((message, SecretBytes::copy_from(secret)))
 }
 
-/// The message, and the content of the field behind it. All fields of an answer have a length.
-fn halves(frame: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Splits a frame into the message and the content of the secret field. All fields of a response are length-delimited.
+fn split_off_secret(frame: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = frame;
     while !rest.is_empty() {
         let (message, _) = frame.split_at_checked(frame.len() - rest.len())?;
@@ -65,11 +66,11 @@ fn halves(frame: &[u8]) -> Option<(&[u8], &[u8])> {
             return None;
         };
         let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-        let (content, behind) = rest.split_at_checked(length)?;
-        if field == FIELD {
-            return behind.is_empty().then_some((message, content));
+        let (content, remainder) = rest.split_at_checked(length)?;
+        if field == SECRET_FIELD {
+            return remainder.is_empty().then_some((message, content));
         }
-        rest = behind;
+        rest = remainder;
     }
     Some((frame, &[]))
 }

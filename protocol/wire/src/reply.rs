@@ -1,6 +1,6 @@
 //! The one message with key material: a read reply and the fragment that follows it.
 
-use crate::frame::{DEPTH, FrameError, check_fields};
+use crate::frame::{NESTING_DEPTH, FrameError, check_fields};
 use crate::limits::{RESPONSE_BYTES_MAX, RESPONSE_FIELDS_MAX};
 use crate::v1;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ impl ReleasedFragment {
         Self(bytes)
     }
 
-    /// The bytes: only for the stream that carries them, and for the reader that combines them.
+    /// Returns the bytes. Use them only for the stream that carries them, and in the reader that combines them.
     pub fn expose(&self) -> &[u8; 64] {
         &self.0
     }
@@ -69,7 +69,7 @@ fn split_response(frame: &[u8]) -> Result<(v1::Response, Option<ReleasedFragment
     let (length, rest) = frame.split_first_chunk::<4>().ok_or(FrameError::NotProtobuf)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| FrameError::NotProtobuf)?;
     let (message, fragment) = rest.split_at_checked(length).ok_or(FrameError::NotProtobuf)?;
-    check_fields(message, DEPTH, RESPONSE_FIELDS_MAX)?;
+    check_fields(message, NESTING_DEPTH, RESPONSE_FIELDS_MAX)?;
     let message = v1::Response::decode(Bytes::copy_from_slice(message)).map_err(|_| FrameError::NotProtobuf)?;
     let is_read = matches!(message.result, Some(v1::response::Result::Read(_)));
     let fragment = match fragment.len() {

@@ -1,20 +1,20 @@
-//! What approvals and suspensions cover, and their limits.
+//! The scope of approvals and suspensions, and their limits.
 
 use crate::v1::{Approval, Approved, Suspension};
 
-/// Secrets and folders in one approval.
+/// Maximum number of secrets and folders in one approval.
 pub const APPROVED_MAX: usize = 64;
-/// The longest approval, minutes.
+/// Maximum duration of an approval, in minutes.
 pub const MINUTES_MAX: u64 = 24 * 60;
-/// All approvals of one holder, bytes: nodes read them for each of its requests.
+/// Maximum total size of one holder's approvals, in bytes. Nodes read them for each of its requests.
 pub const APPROVALS_BYTES_MAX: usize = 16 * 1024;
-/// Suspensions of one principal.
+/// Maximum number of suspensions of one principal.
 pub const SUSPENSIONS_MAX: usize = 16;
-/// A refusal says that approvals are missing only if this many more would do.
+/// A denial reports missing approvals only if at most this many more would allow the request.
 pub const MISSING_MAX: u32 = 3;
-/// How the line of an audit entry begins that holds the text of an `@alert`.
+/// The prefix of the line in an audit entry that holds the text of an `@alert`.
 pub const ALERT: &str = "alert: ";
-/// How the lines of an audit entry begin that name the signers of a change.
+/// The prefix of the lines in an audit entry that name the signers of a change.
 pub const SIGNED_BY: &str = "signed by ";
 
 /// Marks the purpose of a read that asks approvers to extend an approval. Nodes decide such a read without the approvals that
@@ -23,7 +23,8 @@ pub const EXTENSION_MARK: &str = "extend approval";
 /// Marks the purpose of a read that keeps a lease alive. If its approval has expired, the lease is over, and approvers are
 /// not asked.
 pub const RENEWAL_MARK: &str = "renewal";
-/// How long before an approval expires an extension can be requested, ms; at most half of its duration.
+/// How long before an approval expires an extension can be requested, in ms. The window is at most half of the
+/// approval's duration.
 const EXTENSION_WINDOW_MS: u64 = 5 * 60_000;
 
 /// Returns whether a purpose contains this mark in square brackets.
@@ -38,36 +39,37 @@ fn is_below(path: &str, folder: &str) -> bool {
 }
 
 impl Approved {
-    /// Whether it includes this action on this secret or folder.
+    /// Returns whether this item covers the action on this secret or folder.
     #[must_use]
     pub fn covers(&self, action: &str, path: &str, folder: bool) -> bool {
         self.action == action
             && (self.path == path && self.folder == folder || self.folder && is_below(path, &self.path))
     }
 
-    /// Whether it includes all of another.
+    /// Returns whether this item covers everything that `other` does.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {
         self.covers(&other.action, &other.path, other.folder)
     }
 
-    /// `read prod/db/, prod/key`.
+    /// Formats approved items for people, such as `read prod/db/, prod/key`.
     #[must_use]
-    pub fn in_words(all: &[Self]) -> String {
-        let mut last = "";
-        let each = all.iter().map(|one| {
-            let path = format!("{}{}", one.path, if one.folder { "/" } else { "" });
-            match std::mem::replace(&mut last, &one.action) == one.action {
+    pub fn in_words(items: &[Self]) -> String {
+        let mut last_action = "";
+        let parts = items.iter().map(|item| {
+            let path = format!("{}{}", item.path, if item.folder { "/" } else { "" });
+            match std::mem::replace(&mut last_action, &item.action) == item.action {
                 true => path,
-                false => format!("{} {path}", one.action),
+                false => format!("{} {path}", item.action),
             }
         });
-        Vec::from_iter(each).join(", ")
+        parts.collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Approval {
-    /// How long it lasts, rounded up. Clients reckon log time a few seconds better than its steps show it.
+    /// Returns the approval's duration in minutes, rounded up. A few seconds are ignored, because clients estimate log
+    /// time more precisely than its steps show it.
     #[must_use]
     pub fn minutes(&self) -> u64 {
         self.until_ms
@@ -90,25 +92,25 @@ impl Approval {
 }
 
 impl Suspension {
-    /// Whether it has not ended by this log time.
+    /// Returns whether the suspension is still active at this log time.
     #[must_use]
     pub fn lasts(&self, now_ms: u64) -> bool {
         self.until_ms == 0 || self.until_ms > now_ms
     }
 
-    /// Whether it includes this secret or folder.
+    /// Returns whether the suspension covers this secret or folder.
     #[must_use]
     pub fn covers(&self, path: &str) -> bool {
         self.path.is_empty() || self.path == path || is_below(path, &self.path)
     }
 
-    /// Whether it covers all that another does, for as long.
+    /// Returns whether this suspension covers everything that `other` does, for at least as long.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {
         self.covers(&other.path) && (self.until_ms == 0 || other.until_ms != 0 && self.until_ms >= other.until_ms)
     }
 
-    /// Its path, for people.
+    /// Returns the suspended path for messages, or `everything`.
     #[must_use]
     pub fn scope(&self) -> &str {
         if self.path.is_empty() { "everything" } else { &self.path }

@@ -1,6 +1,7 @@
 //! The roster: the signed list of the cluster's nodes and operators (docs/specs/roster.md).
 //!
-//! Only a check can make a [`Roster`]: of form, sizes, order, placement and every signature that genesis needs.
+//! A [`Roster`] can only be obtained by verification: of its form, sizes, order, placement and every signature that
+//! genesis needs.
 
 use crate::command::{CommandError, fixed};
 use crate::ids::{ClusterId, PrincipalId, TenantId};
@@ -16,16 +17,16 @@ use symbolon_crypto::provider::Verify;
 use symbolon_crypto::sealing::SealingPublicKey;
 use symbolon_crypto::sign::VerifyingKey;
 
-/// X-Wing public key, bytes.
+/// The size of an X-Wing public key, in bytes.
 pub const SEALING_KEY_BYTES: usize = 1216;
 
 /// Why a roster is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RosterError {
-    /// Longer than its limit.
+    /// The roster exceeds the size limit.
     #[error("the roster has {bytes} bytes; at most {ROSTER_BYTES_MAX} are allowed")]
     TooLarge {
-        /// Its length.
+        /// The roster's size in bytes.
         bytes: usize,
     },
     /// Not protobuf, or not in canonical form.
@@ -49,33 +50,33 @@ pub enum RosterError {
     /// A key that does not parse.
     #[error("the key of {whose} is not a P-256 key")]
     BadKey {
-        /// Operator or node.
+        /// The operator or node that the key belongs to.
         whose: String,
     },
     /// A node's sealing key is not an X-Wing public key.
     #[error("the sealing key of node {node} is not an X-Wing public key")]
     BadSealingKey {
-        /// Its index.
+        /// The node's index.
         node: u16,
     },
     /// Two nodes with one key would be one custodian with two fragments.
     #[error("node {node} has the identity or sealing key of another node")]
     SharedKey {
-        /// The later of the two.
+        /// The index of the later of the two nodes.
         node: u16,
     },
     /// n is not 3, 5 or 7.
     #[error("the roster has {found} nodes; 3, 5 or 7 are possible")]
     BadSize {
-        /// How many.
+        /// The number of nodes.
         found: usize,
     },
     /// t is not ⌊n/2⌋+1.
     #[error("the threshold is {found}; with these nodes it is {expected}")]
     BadThreshold {
-        /// What it says.
+        /// The threshold in the roster.
         found: u32,
-        /// What it must be.
+        /// The required threshold.
         expected: u16,
     },
     /// Node indices must ascend from 1.
@@ -87,7 +88,7 @@ pub enum RosterError {
     /// Operators are absent, too many, or listed twice.
     #[error("the operators are absent, too many, or one stands twice")]
     BadOperators,
-    /// An operator's name is outside the grammar.
+    /// An operator's name does not match the grammar.
     #[error("the operator's name '{name}' is not a SPIFFE ID: {reason}")]
     BadOperatorName {
         /// The name.
@@ -98,23 +99,23 @@ pub enum RosterError {
     /// A node without a region cannot be placed.
     #[error("node {node} has no region")]
     NoRegion {
-        /// Its index.
+        /// The node's index.
         node: u16,
     },
     /// Region or address is longer than its limit.
     #[error("the {field} of node {node} has {bytes} bytes; at most {TEXT_BYTES_MAX} are allowed")]
     TextTooLong {
-        /// Region or address.
+        /// The field's name: `region` or `address`.
         field: &'static str,
         /// The node.
         node: u16,
-        /// Its length.
+        /// The field's length in bytes.
         bytes: usize,
     },
     /// m, or one of the other counts, is zero or larger than the number of operators.
     #[error("{count} operator signatures are asked for; there are {operators} operators, and zero is no rule")]
     BadCount {
-        /// What is asked for.
+        /// The required number of signatures.
         count: u32,
         /// How many operators there are.
         operators: usize,
@@ -124,43 +125,43 @@ pub enum RosterError {
     BadPlacement {
         /// The region.
         region: String,
-        /// Its nodes.
+        /// The number of nodes in the region.
         nodes: usize,
-        /// All nodes.
+        /// The total number of nodes.
         n: usize,
-        /// The most that one may hold.
+        /// The maximum number of nodes in one region.
         max: usize,
     },
-    /// Not genesis.
+    /// The roster is not a valid genesis roster.
     #[error("this is roster {version}; a cluster starts from roster 0 without a predecessor")]
     NotGenesis {
-        /// Its version.
+        /// The roster's version.
         version: u64,
     },
-    /// Its hash is not the pinned one.
+    /// The roster's hash differs from the pinned hash.
     #[error("the roster's hash is {found}, but {expected} is pinned")]
     WrongHash {
-        /// Computed, hex.
+        /// The computed hash, in hex.
         found: String,
-        /// Pinned, hex.
+        /// The pinned hash, in hex.
         expected: String,
     },
     /// A signature is missing or wrong.
     #[error("the signature of {whose} is missing or wrong")]
     BadSignature {
-        /// Operator or node.
+        /// The operator or node whose signature is missing or wrong.
         whose: String,
     },
 }
 
-/// One operator.
+/// An operator, as listed in a roster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operator {
-    /// Its principal id.
+    /// The operator's principal id.
     pub id: PrincipalId,
-    /// Its key.
+    /// The operator's public key.
     pub key: VerifyingKey,
-    /// SPIFFE ID.
+    /// The operator's name, a SPIFFE ID.
     pub name: String,
 }
 
@@ -174,14 +175,14 @@ impl Operator {
     }
 }
 
-/// One node.
+/// A node, as listed in a roster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     /// Roster index, also in Raft.
     pub index: u16,
-    /// The region it is in.
+    /// The node's region.
     pub region: String,
-    /// The key in its token.
+    /// The public identity key, whose private half is in the node's HSM token.
     pub identity: VerifyingKey,
     /// X-Wing public key of this epoch, 1216 bytes.
     pub sealing_key: Bytes,
@@ -190,7 +191,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its entry in a roster.
+    /// Returns the node's entry for a roster message.
     #[must_use]
     pub fn to_message(&self) -> v1::RosterNode {
         v1::RosterNode {
@@ -214,21 +215,21 @@ pub struct Roster {
     pub cluster: ClusterId,
     /// Version, equal to the epoch.
     pub version: u64,
-    /// When it was created, ms: log time starts here.
+    /// The creation time in ms. Log time starts here.
     pub created_ms: u64,
-    /// t.
+    /// The threshold t: the number of fragments that a read needs.
     pub threshold: u16,
-    /// Its operators.
+    /// The cluster's operators.
     pub operators: Vec<Operator>,
-    /// m.
+    /// The number of signatures that a change of operators needs (m).
     pub operators_needed: u32,
-    /// Signatures that a policy change needs.
+    /// The number of signatures that a policy change needs.
     pub policy_signatures: u32,
-    /// Signatures that an identity change needs.
+    /// The number of signatures that an identity change needs.
     pub identity_signatures: u32,
     /// The tenant that exists from the start.
     pub first_tenant: TenantId,
-    /// Its nodes in ascending index.
+    /// The cluster's nodes, sorted by index.
     pub nodes: Vec<Node>,
 }
 
@@ -264,7 +265,7 @@ impl Roster {
             return Err(RosterError::NotGenesis { version: body.version });
         }
         let nodes = parse_nodes(&body.nodes)?;
-        let threshold = check_shape(&nodes, body.threshold)?;
+        let threshold = check_threshold_and_placement(&nodes, body.threshold)?;
         let operators = parse_operators(&body.operators)?;
         let counts = [body.operators_needed, body.policy_signatures, body.identity_signatures];
         check_counts(counts, operators.len())?;
@@ -292,53 +293,54 @@ impl Roster {
     fn check_operators(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
         let signed = roster_signature(&self.hash);
         for operator in &self.operators {
-            let bad = || RosterError::BadSignature {
+            let bad_signature = || RosterError::BadSignature {
                 whose: operator.name.clone(),
             };
-            let found = message
+            let entry = message
                 .operators
                 .iter()
                 .find(|s| s.operator == operator.id.0.as_slice())
-                .ok_or_else(bad)?;
-            check(verify, &operator.key, &signed, &found.signature).ok_or_else(bad)?;
+                .ok_or_else(bad_signature)?;
+            verify_signature(verify, &operator.key, &signed, &entry.signature).ok_or_else(bad_signature)?;
         }
         Ok(())
     }
 
-    /// Every node of this roster must have signed it.
+    /// Verifies that every node of this roster has signed it.
     pub(crate) fn check_nodes(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
         let signed = roster_signature(&self.hash);
         for node in &self.nodes {
-            let bad = || RosterError::BadSignature {
+            let bad_signature = || RosterError::BadSignature {
                 whose: format!("node {}", node.index),
             };
-            let found = message
+            let entry = message
                 .nodes
                 .iter()
                 .find(|s| s.node == u32::from(node.index))
-                .ok_or_else(bad)?;
-            check(verify, &node.identity, &signed, &found.signature).ok_or_else(bad)?;
+                .ok_or_else(bad_signature)?;
+            verify_signature(verify, &node.identity, &signed, &entry.signature).ok_or_else(bad_signature)?;
         }
         Ok(())
     }
 
-    /// Number of nodes.
+    /// Returns the number of nodes.
     pub fn n(&self) -> u16 {
         // Checked to be 3, 5 or 7.
         self.nodes.len() as u16
     }
 
-    /// The node with this index.
+    /// Returns the node with this index.
     pub fn node(&self, index: u16) -> Option<&Node> {
         self.nodes.iter().find(|node| node.index == index)
     }
 
-    /// The position of this node among the nodes, from 0, which is also that of its fragment in a dealing.
+    /// Returns the zero-based position of a node in the roster, which is also the position of its fragment in a
+    /// dealing.
     pub fn position(&self, index: u16) -> Option<usize> {
         self.nodes.iter().position(|node| node.index == index)
     }
 
-    /// Node indices, ascending.
+    /// Returns the node indices, in ascending order.
     pub fn indices(&self) -> Vec<u16> {
         self.nodes.iter().map(|node| node.index).collect()
     }
@@ -382,17 +384,17 @@ impl RosterDraft {
         Ok(Self { roster, message })
     }
 
-    /// Hash of the body, which is what is signed.
+    /// Returns the hash of the body, which the signatures cover.
     pub fn hash(&self) -> Hash {
         self.roster.hash
     }
 
-    /// The node with this index.
+    /// Returns the node with this index.
     pub fn node(&self, index: u16) -> Option<&Node> {
         self.roster.node(index)
     }
 
-    /// The roster with a node's signature, in place of an earlier one of that node.
+    /// Returns the roster with a node's signature added, replacing any earlier signature of that node.
     pub fn with_node(mut self, signature: v1::NodeSignature) -> v1::Roster {
         self.message.nodes.retain(|other| other.node != signature.node);
         self.message.nodes.push(signature);
@@ -401,7 +403,7 @@ impl RosterDraft {
     }
 }
 
-pub(crate) fn check(verify: &dyn Verify, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> Option<()> {
+pub(crate) fn verify_signature(verify: &dyn Verify, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> Option<()> {
     verify.p256(key, message, signature.try_into().ok()?).ok()
 }
 
@@ -414,58 +416,58 @@ pub(crate) fn check_counts(counts: [u32; 3], operators: usize) -> Result<(), Ros
     }
 }
 
-pub(crate) fn parse_operators(found: &[v1::Operator]) -> Result<Vec<Operator>, RosterError> {
-    if found.is_empty() || found.len() > OPERATORS_MAX {
+pub(crate) fn parse_operators(entries: &[v1::Operator]) -> Result<Vec<Operator>, RosterError> {
+    if entries.is_empty() || entries.len() > OPERATORS_MAX {
         return Err(RosterError::BadOperators);
     }
-    let mut operators: Vec<Operator> = Vec::with_capacity(found.len());
-    for one in found {
-        let key = VerifyingKey::parse(&one.key).map_err(|_| RosterError::BadKey {
-            whose: one.name.clone(),
+    let mut operators: Vec<Operator> = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let key = VerifyingKey::parse(&entry.key).map_err(|_| RosterError::BadKey {
+            whose: entry.name.clone(),
         })?;
-        let id = PrincipalId(fixed("operator", &one.id)?);
-        let twice = operators
+        let id = PrincipalId(fixed("operator", &entry.id)?);
+        let is_duplicate = operators
             .iter()
-            .any(|other| other.id == id || other.key == key || other.name == one.name);
-        if twice {
+            .any(|other| other.id == id || other.key == key || other.name == entry.name);
+        if is_duplicate {
             return Err(RosterError::BadOperators);
         }
-        SpiffeId::parse(&one.name).map_err(|reason| RosterError::BadOperatorName {
-            name: one.name.clone(),
+        SpiffeId::parse(&entry.name).map_err(|reason| RosterError::BadOperatorName {
+            name: entry.name.clone(),
             reason,
         })?;
         operators.push(Operator {
             id,
             key,
-            name: one.name.clone(),
+            name: entry.name.clone(),
         });
     }
     Ok(operators)
 }
 
-fn parse_nodes(found: &[v1::RosterNode]) -> Result<Vec<Node>, RosterError> {
-    if !matches!(found.len(), 3 | 5 | 7) {
-        return Err(RosterError::BadSize { found: found.len() });
+fn parse_nodes(entries: &[v1::RosterNode]) -> Result<Vec<Node>, RosterError> {
+    if !matches!(entries.len(), 3 | 5 | 7) {
+        return Err(RosterError::BadSize { found: entries.len() });
     }
-    let mut nodes: Vec<Node> = Vec::with_capacity(found.len());
-    for one in found {
-        let index = u16::try_from(one.index).map_err(|_| RosterError::BadIndex { found: one.index })?;
+    let mut nodes: Vec<Node> = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let index = u16::try_from(entry.index).map_err(|_| RosterError::BadIndex { found: entry.index })?;
         if index == 0 || nodes.last().is_some_and(|last| last.index >= index) {
-            return Err(RosterError::BadIndex { found: one.index });
+            return Err(RosterError::BadIndex { found: entry.index });
         }
-        let identity = VerifyingKey::parse(&one.identity_key).map_err(|_| RosterError::BadKey {
+        let identity = VerifyingKey::parse(&entry.identity_key).map_err(|_| RosterError::BadKey {
             whose: format!("node {index}"),
         })?;
-        fixed::<SEALING_KEY_BYTES>("sealing_key", &one.sealing_key)?;
-        SealingPublicKey::parse(&one.sealing_key).map_err(|_| RosterError::BadSealingKey { node: index })?;
-        let shared = |other: &Node| other.identity == identity || other.sealing_key == one.sealing_key;
-        if nodes.iter().any(shared) {
+        fixed::<SEALING_KEY_BYTES>("sealing_key", &entry.sealing_key)?;
+        SealingPublicKey::parse(&entry.sealing_key).map_err(|_| RosterError::BadSealingKey { node: index })?;
+        let shares_key = |other: &Node| other.identity == identity || other.sealing_key == entry.sealing_key;
+        if nodes.iter().any(shares_key) {
             return Err(RosterError::SharedKey { node: index });
         }
-        if one.region.is_empty() {
+        if entry.region.is_empty() {
             return Err(RosterError::NoRegion { node: index });
         }
-        for (field, text) in [("region", &one.region), ("address", &one.address)] {
+        for (field, text) in [("region", &entry.region), ("address", &entry.address)] {
             if text.len() > TEXT_BYTES_MAX {
                 return Err(RosterError::TextTooLong {
                     field,
@@ -476,17 +478,17 @@ fn parse_nodes(found: &[v1::RosterNode]) -> Result<Vec<Node>, RosterError> {
         }
         nodes.push(Node {
             index,
-            region: one.region.clone(),
+            region: entry.region.clone(),
             identity,
-            sealing_key: one.sealing_key.clone(),
-            address: one.address.clone(),
+            sealing_key: entry.sealing_key.clone(),
+            address: entry.address.clone(),
         });
     }
     Ok(nodes)
 }
 
 /// Checks threshold and placement: no region holds t fragments, and losing any region leaves t.
-fn check_shape(nodes: &[Node], threshold: u32) -> Result<u16, RosterError> {
+fn check_threshold_and_placement(nodes: &[Node], threshold: u32) -> Result<u16, RosterError> {
     let n = nodes.len();
     let t = n / 2 + 1;
     let expected = t as u16;

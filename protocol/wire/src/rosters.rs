@@ -1,7 +1,7 @@
 //! The rosters of a cluster from genesis on (docs/specs/roster.md, "Later rosters").
 //!
-//! The operators then in force sign a later roster, which stops nodes from making one up. A majority of the nodes before it
-//! signs too, which stops removed operators: those nodes know who is in force.
+//! The current operators sign each later roster, which stops nodes from forging one. A majority of the previous
+//! roster's nodes also signs it, which stops removed operators, because those nodes know who the current operators are.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use symbolon_crypto::provider::Verify;
 use crate::command::ParsedCommand;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::operators::{BadChange, Operators};
-use crate::roster::{Operator, Roster, RosterError, check, decode};
+use crate::roster::{Operator, Roster, RosterError, verify_signature, decode};
 use crate::statements::roster_signature;
 use crate::v1;
 
-/// Steps that one answer holds: half of it, so that the rest always fits.
+/// Maximum size of the roster steps in one response: half of its limit, so that the rest always fits.
 const STEPS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 /// Why a later roster is refused.
@@ -29,43 +29,44 @@ pub enum BadStep {
     /// A change of operators on the way to it is invalid.
     #[error(transparent)]
     Change(#[from] BadChange),
-    /// It does not follow the newest roster.
+    /// The roster does not follow the newest roster.
     #[error("roster {found} does not follow roster {newest} of this cluster")]
     NotNext {
-        /// Its version.
+        /// The version of the rejected roster.
         found: u64,
         /// The version of the newest roster.
         newest: u64,
     },
-    /// It does not name the operators in force.
+    /// The roster does not list the current operators.
     #[error("roster {version} does not name the operators in force")]
     OtherOperators {
-        /// Its version.
+        /// The version of the rejected roster.
         version: u64,
     },
-    /// Too few operators in force, or nodes of the roster before, have signed.
+    /// Too few current operators, or nodes of the previous roster, have signed.
     #[error("{found} of {needed} {who} have signed roster {version}")]
     Signatures {
-        /// Its version.
+        /// The version of the rejected roster.
         version: u64,
-        /// "operators" or "earlier nodes".
+        /// The group that has too few signatures: "operators" or "earlier nodes".
         who: &'static str,
-        /// Valid signatures.
+        /// The number of valid signatures.
         found: usize,
-        /// Needed signatures.
+        /// The number of required signatures.
         needed: usize,
     },
-    /// An index stays with its node for ever, because clients and logs name nodes by it.
+    /// The roster reuses a node's index for another node. An index belongs to its node permanently, because clients and
+    /// logs identify nodes by it.
     #[error("roster {version} gives the index of node {node} to another node")]
     IndexGivenAway {
-        /// Its version.
+        /// The version of the rejected roster.
         version: u64,
-        /// The index.
+        /// The reused index.
         node: u16,
     },
 }
 
-/// All rosters until the newest, each verified, and the operators in force.
+/// A cluster's verified roster history, from genesis to the newest roster, and its operators.
 #[derive(Debug, Clone)]
 pub struct Rosters {
     earlier: Vec<Roster>,
@@ -75,7 +76,7 @@ pub struct Rosters {
 }
 
 impl Rosters {
-    /// Begins with a verified genesis roster.
+    /// Starts a history from a verified genesis roster.
     #[must_use]
     pub fn since(genesis: Roster) -> Self {
         let operators = Operators::of_roster(&genesis);
@@ -87,16 +88,16 @@ impl Rosters {
         }
     }
 
-    /// Reads what [`Rosters::encoded`] gave, or a genesis roster, and verifies it from the pinned hash.
+    /// Decodes the output of [`Rosters::encoded`], or a genesis roster, and verifies it starting from the pinned hash.
     ///
     /// # Errors
     /// [`BadStep`].
     pub fn known(encoded: Bytes, pinned: &Hash, verify: &dyn Verify) -> Result<Self, BadStep> {
-        let bad = match Roster::genesis(encoded.clone(), Some(pinned), verify) {
+        let genesis_error = match Roster::genesis(encoded.clone(), Some(pinned), verify) {
             Ok(genesis) => return Ok(Self::since(genesis)),
-            Err(bad) => bad,
+            Err(genesis_error) => genesis_error,
         };
-        let known = v1::KnownRosters::decode(encoded).map_err(|_| bad)?;
+        let known = v1::KnownRosters::decode(encoded).map_err(|_| genesis_error)?;
         let genesis = known.genesis.unwrap_or_default().encode_to_vec();
         let mut rosters = Self::since(Roster::genesis(genesis.into(), Some(pinned), verify)?);
         for step in &known.steps {
@@ -105,7 +106,8 @@ impl Rosters {
         Ok(rosters)
     }
 
-    /// All rosters, for [`Rosters::known`]. If there is only genesis, these are its own bytes, which every build reads.
+    /// Encodes all rosters for [`Rosters::known`]. If there is only genesis, returns its own bytes, which every build
+    /// can read.
     #[must_use]
     pub fn encoded(&self) -> Bytes {
         let genesis = &self.genesis().encoded;
@@ -120,36 +122,37 @@ impl Rosters {
         known.encode_to_vec().into()
     }
 
-    /// Genesis first.
+    /// Iterates over all rosters, starting with genesis.
     pub fn all(&self) -> impl Iterator<Item = &Roster> {
         self.earlier.iter().chain([&self.newest])
     }
 
-    /// The first one.
+    /// Returns the first roster.
     #[must_use]
     pub fn genesis(&self) -> &Roster {
         self.earlier.first().unwrap_or(&self.newest)
     }
 
-    /// The newest one.
+    /// Returns the newest roster.
     #[must_use]
     pub fn newest(&self) -> &Roster {
         &self.newest
     }
 
-    /// The roster with this hash.
+    /// Returns the roster with this hash.
     #[must_use]
     pub fn of_hash(&self, hash: &[u8]) -> Option<&Roster> {
         self.all().find(|roster| roster.hash == hash)
     }
 
-    /// What leads from genesis to the newest, for others to verify.
+    /// Returns the signed steps from genesis to the newest roster, for others to verify.
     #[must_use]
     pub fn steps(&self) -> &[v1::RosterStep] {
         &self.steps
     }
 
-    /// Those steps that lead on from the roster of this version, as many as fit into one answer, at least one.
+    /// Returns the steps after the roster with this version: as many as fit into one response, but at least one if
+    /// there is any.
     #[must_use]
     pub fn steps_after(&self, version: u64) -> &[v1::RosterStep] {
         let known = usize::try_from(version).ok().and_then(|known| self.steps.get(known..));
@@ -163,7 +166,7 @@ impl Rosters {
         later.get(..count).unwrap_or_default()
     }
 
-    /// Genesis and the newest, as a node shows them to whoever connects.
+    /// Returns genesis and the newest roster, as a node presents them to anyone who connects.
     ///
     /// # Errors
     /// [`RosterError::NotCanonical`].
@@ -174,28 +177,29 @@ impl Rosters {
         decoded.collect::<Result<_, _>>().map_err(|_| RosterError::NotCanonical)
     }
 
-    /// The operators who were in force when the newest roster was signed.
+    /// Returns the operators as of the time when the newest roster was signed.
     #[must_use]
     pub fn operators(&self) -> &Operators {
         &self.operators
     }
 
-    /// Those of all changes of operators that came after the newest roster.
+    /// Returns the operator changes in `changes` that came after the newest roster.
     #[must_use]
     pub fn later_changes(&self, changes: &[v1::Command]) -> Vec<v1::Command> {
         let head =
             |change: &v1::Command| ParsedCommand::from_message(change.clone()).map(|command| command.body_hash());
-        let known = changes
+        let last_known = changes
             .iter()
             .position(|change| head(change).is_ok_and(|head| head == self.operators.head));
         changes
             .iter()
-            .skip(known.map_or(0, |known| known + 1))
+            .skip(last_known.map_or(0, |last_known| last_known + 1))
             .cloned()
             .collect()
     }
 
-    /// The next roster with these nodes, for operators to sign. `operators` are those in force now.
+    /// Builds the body of the next roster with these nodes, for operators to sign. `operators` are the current
+    /// operators.
     #[must_use]
     pub fn next_body(&self, mut nodes: Vec<v1::RosterNode>, operators: &Operators, created_ms: u64) -> v1::RosterBody {
         nodes.sort_by_key(|node| node.index);
@@ -220,19 +224,19 @@ impl Rosters {
         }
     }
 
-    /// Verifies the next roster and takes it. After an error nothing has changed.
+    /// Verifies the next roster and appends it to the history. On error, nothing changes.
     ///
     /// # Errors
     /// [`BadStep`].
     pub fn follow(&mut self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<(), BadStep> {
-        let (message, next, operators) = self.next(step, verify)?;
+        let (message, next, operators) = self.verify_step(step, verify)?;
         let (version, needed) = (next.version, usize::from(self.newest.threshold));
         let signed = roster_signature(&next.hash);
-        let by_nodes = self.newest.nodes.iter().filter(|node| {
-            let mut by = message.nodes.iter().filter(|by| by.node == u32::from(node.index));
-            by.any(|by| check(verify, &node.identity, &signed, &by.signature).is_some())
+        let signing_nodes = self.newest.nodes.iter().filter(|node| {
+            let mut signatures = message.nodes.iter().filter(|entry| entry.node == u32::from(node.index));
+            signatures.any(|entry| verify_signature(verify, &node.identity, &signed, &entry.signature).is_some())
         });
-        let found = by_nodes.count();
+        let found = signing_nodes.count();
         if found < needed {
             return Err(BadStep::Signatures {
                 version,
@@ -253,10 +257,10 @@ impl Rosters {
     /// # Errors
     /// [`BadStep`].
     pub fn successor(&self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<Roster, BadStep> {
-        self.next(step, verify).map(|(_, next, _)| next)
+        self.verify_step(step, verify).map(|(_, next, _)| next)
     }
 
-    fn next(&self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<(v1::Roster, Roster, Operators), BadStep> {
+    fn verify_step(&self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<(v1::Roster, Roster, Operators), BadStep> {
         let encoded = step.roster.as_ref().map(Message::encode_to_vec).unwrap_or_default();
         let (message, next) = decode(encoded.into())?;
         let newest = &self.newest;
@@ -276,23 +280,23 @@ impl Rosters {
         self.check_indices(&next)?;
 
         let operators = self.operators.clone().through(&step.changes, verify)?;
-        let named = Operators {
+        let listed = Operators {
             head: operators.head,
             ..Operators::of_roster(&next)
         };
-        if body.operators_head != operators.head.as_slice() || named != operators {
+        if body.operators_head != operators.head.as_slice() || listed != operators {
             return Err(BadStep::OtherOperators { version });
         }
         let signed = roster_signature(&next.hash);
-        let by_operators = operators.list.iter().filter(|operator| {
-            let mut by = message
+        let signing_operators = operators.list.iter().filter(|operator| {
+            let mut signatures = message
                 .operators
                 .iter()
-                .filter(|by| by.operator == operator.id.0.as_slice());
-            by.any(|by| check(verify, &operator.key, &signed, &by.signature).is_some())
+                .filter(|entry| entry.operator == operator.id.0.as_slice());
+            signatures.any(|entry| verify_signature(verify, &operator.key, &signed, &entry.signature).is_some())
         });
         let needed = usize::try_from(operators.needed).unwrap_or(usize::MAX);
-        let found = by_operators.count();
+        let found = signing_operators.count();
         if found < needed {
             return Err(BadStep::Signatures {
                 version,
@@ -309,11 +313,11 @@ impl Rosters {
         let known: BTreeSet<(u16, &[u8])> = earlier
             .map(|node| (node.index, node.identity.spki().as_slice()))
             .collect();
-        let given_away = next.nodes.iter().find(|node| {
-            let mut of_index = known.iter().filter(|(index, _)| *index == node.index);
-            of_index.any(|(_, key)| *key != node.identity.spki().as_slice())
+        let reassigned = next.nodes.iter().find(|node| {
+            let mut same_index = known.iter().filter(|(index, _)| *index == node.index);
+            same_index.any(|(_, key)| *key != node.identity.spki().as_slice())
         });
-        given_away.map_or(Ok(()), |node| {
+        reassigned.map_or(Ok(()), |node| {
             Err(BadStep::IndexGivenAway {
                 version: next.version,
                 node: node.index,

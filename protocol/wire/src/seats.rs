@@ -1,19 +1,20 @@
-//! Seats. A node that replaces a lost one takes its seat: its number in Raft, and its point in every version that was dealt before
-//! it came. So the old disk and the new node hold the same fragments, and Raft's members never change.
+//! Seats. A node that replaces a lost one takes its seat: its member number in Raft, and its evaluation point in every
+//! version that was dealt before it joined. The old disk and the new node therefore hold the same fragments, and Raft's
+//! members never change.
 //!
-//! The nodes of genesis sit where their index says. Joining nodes take the free seats of their own region first, then those that
-//! are left, in ascending order; so the rosters alone tell every seat.
+//! The seat of a genesis node is its index. Joining nodes take the free seats of their own region first, and then the
+//! remaining seats in ascending order. The rosters alone therefore determine every seat.
 
 use crate::roster::Roster;
 use crate::rosters::Rosters;
 use std::collections::BTreeMap;
 
-/// The seat of every node that was ever in a roster. It never changes.
+/// The seat of every node that was ever in a roster. A node's seat never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seats(BTreeMap<u16, u16>);
 
 impl Seats {
-    /// Those of all rosters until the newest.
+    /// Computes every node's seat from the roster history.
     #[must_use]
     pub fn of(rosters: &Rosters) -> Self {
         let genesis = rosters.genesis();
@@ -24,32 +25,32 @@ impl Seats {
         seats
     }
 
-    /// Seats the nodes that join with `next`, the roster after `before`.
+    /// Assigns seats to the nodes that join with `next`, the roster after `before`.
     pub fn follow(&mut self, before: &Roster, next: &Roster) {
-        let gone = before.nodes.iter().filter(|node| next.node(node.index).is_none());
-        let mut free: Vec<(u16, &str)> = gone
+        let leaving = before.nodes.iter().filter(|node| next.node(node.index).is_none());
+        let mut free: Vec<(u16, &str)> = leaving
             .filter_map(|node| Some((self.seat(node.index)?, node.region.as_str())))
             .collect();
         free.sort_unstable();
         let joining = next.nodes.iter().filter(|node| before.node(node.index).is_none());
-        let mut left = Vec::new();
+        let mut unseated = Vec::new();
         for node in joining {
             match free.iter().position(|(_, region)| *region == node.region) {
-                Some(place) => drop(self.0.insert(node.index, free.remove(place).0)),
-                None => left.push(node.index),
+                Some(position) => drop(self.0.insert(node.index, free.remove(position).0)),
+                None => unseated.push(node.index),
             }
         }
         self.0
-            .extend(left.into_iter().zip(free.into_iter().map(|(seat, _)| seat)));
+            .extend(unseated.into_iter().zip(free.into_iter().map(|(seat, _)| seat)));
     }
 
-    /// The seat of a node.
+    /// Returns the seat of a node.
     #[must_use]
     pub fn seat(&self, node: u16) -> Option<u16> {
         self.0.get(&node).copied()
     }
 
-    /// Who sits there in this roster.
+    /// Returns the node that holds `seat` in this roster.
     #[must_use]
     pub fn holder(&self, roster: &Roster, seat: u16) -> Option<u16> {
         let mut nodes = roster.nodes.iter().map(|node| node.index);

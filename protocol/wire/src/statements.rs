@@ -5,14 +5,14 @@ use crate::v1;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::{enc, sha256};
 
-/// The signer: a node in one of its boots.
+/// The signer of a statement: one boot of a node. Its methods return the bytes to sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Roster index.
+    /// The node's roster index.
     pub node: u16,
-    /// Counts the node's boots.
+    /// The node's boot counter.
     pub boot_counter: u64,
 }
 
@@ -26,7 +26,8 @@ impl Signer {
         enc(&[&[label], &self.fields(&node, &boot)[..], rest].concat())
     }
 
-    /// `BootKeys`, signed by the identity key in the token. The roster hash comes before the counter.
+    /// Returns the `BootKeys` statement, which the identity key in the HSM token signs. The roster hash comes before
+    /// the counter.
     pub fn boot(&self, roster_hash: &Hash, signing_key: &[u8], tls_key: &[u8], checkpoint_key: &[u8]) -> Vec<u8> {
         enc(&[
             b"symbolon/v1/boot",
@@ -40,23 +41,23 @@ impl Signer {
         ])
     }
 
-    /// The highest feature level that this build supports.
+    /// Returns the statement of the highest feature level that this build supports.
     pub fn feature(&self, level: u32) -> Vec<u8> {
         self.statement(b"symbolon/v1/feature", &[&level.to_be_bytes()])
     }
 
-    /// This boot's clock reading number `sequence`, ms.
+    /// Returns the statement of this boot's clock reading number `sequence`.
     pub fn tick(&self, sequence: u64, time_ms: u64) -> Vec<u8> {
         self.statement(b"symbolon/v1/tick", &[&sequence.to_be_bytes(), &time_ms.to_be_bytes()])
     }
 
-    /// A chain head.
+    /// Returns the statement that the log's hash chain has the value `chain` at `index`.
     pub fn head(&self, index: u64, chain: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/head", &[&index.to_be_bytes(), chain])
     }
 
-    /// Fragments that were opened and checked, each by log index and chain value of its dealing: in another history, a
-    /// different dealing may have that index.
+    /// Returns the statement that fragments were decrypted and verified. Each is identified by the log index and the
+    /// chain value of its dealing, because a different dealing may have that index in another history.
     pub fn fragment_ok(&self, dealings: &[(u64, Hash)]) -> Vec<u8> {
         let indices: Vec<[u8; 8]> = dealings.iter().map(|(index, _)| index.to_be_bytes()).collect();
         let fields = indices.iter().zip(dealings);
@@ -66,12 +67,12 @@ impl Signer {
         self.statement(b"symbolon/v1/fragment-ok", &rest)
     }
 
-    /// A fragment that could not be used, of the dealing at `index`, where the chain value is `chain`.
+    /// Returns the complaint about an unusable fragment of the dealing at `index`, where the chain value is `chain`.
     pub fn complaint(&self, index: u64, chain: &Hash, fragment_key: &[u8]) -> Vec<u8> {
         self.statement(b"symbolon/v1/complaint", &[&index.to_be_bytes(), chain, fragment_key])
     }
 
-    /// The keys that a platform publishes, as this node sees them.
+    /// Returns the statement of the keys that an OIDC issuer publishes, as this node sees them.
     pub fn issuer_keys(&self, issuer: &[u8], revision: u64, keys: &[v1::IssuerKey]) -> Vec<u8> {
         let revision = revision.to_be_bytes();
         let keys = keys.iter().flat_map(|key| [key.id.as_bytes(), key.jwk.as_bytes()]);
@@ -79,7 +80,7 @@ impl Signer {
         self.statement(b"symbolon/v1/issuer-keys", &rest)
     }
 
-    /// The state at a marked index, for a snapshot.
+    /// Returns the statement of the state at a snapshot mark.
     pub fn snapshot(&self, incarnation: u64, index: u64, chain: &Hash, root: &Hash, roster_hash: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/snapshot",
@@ -93,17 +94,18 @@ impl Signer {
         )
     }
 
-    /// The node's term and log, reported to one boot of another node, which needs it to be admitted. Each boot draws a
-    /// new signing key, so both keys also serve as nonces; `last` is term and index of the node's last log entry.
+    /// Returns the statement of the node's term and log, for one boot of another node that needs it to be admitted.
+    /// Each boot generates a new signing key, so both keys also serve as nonces. `last` is the term and index of the
+    /// node's last log entry.
     pub fn admission(
         &self,
         own_key: &[u8],
-        asker: (u16, u64, &[u8]),
+        requester: (u16, u64, &[u8]),
         term: u64,
         last: Option<(u64, u64)>,
         admitted: bool,
     ) -> Vec<u8> {
-        let (node, counter, key) = asker;
+        let (node, counter, key) = requester;
         let last = last.map_or(Vec::new(), |(term, index)| {
             [term.to_be_bytes(), index.to_be_bytes()].concat()
         });
@@ -121,8 +123,8 @@ impl Signer {
         )
     }
 
-    /// States that the node has applied the entry at `log_index`, which anchors the audit log of the node `log` at this
-    /// size and root.
+    /// Returns the statement that the node has applied the entry at `log_index`, which anchors the audit log of the
+    /// node `log` at this size and root.
     pub fn anchored(&self, log: u16, size: u64, root: &Hash, log_index: u64) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/anchored",
@@ -130,8 +132,8 @@ impl Signer {
         )
     }
 
-    /// The place of a request's decision in the node's audit log. This leaf is next to the reply's in the tree of its
-    /// group.
+    /// Returns the receipt for a request: the position of its decision in the node's audit log. This leaf is next to
+    /// the reply's leaf in the tree of its group.
     pub fn receipt(&self, request_hash: &Hash, audit_index: u64, audit_leaf: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/receipt",
@@ -139,12 +141,12 @@ impl Signer {
         )
     }
 
-    /// The root over the replies of one audit group.
+    /// Returns the statement of the root hash over the replies of one audit group.
     pub fn replies(&self, root: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/replies", &[root])
     }
 
-    /// One reply, as a leaf of that tree.
+    /// Returns one reply as a leaf of the tree of its audit group.
     pub fn reply(&self, reply: &ReplyLeaf<'_>) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/reply",
@@ -173,28 +175,28 @@ pub struct ReplyLeaf<'a> {
     pub request_hash: &'a Hash,
     /// Hash over vctx, sctx and dd of the version.
     pub record_hash: &'a Hash,
-    /// Its epoch.
+    /// The version's epoch.
     pub epoch: u64,
-    /// SHA-256(s_i ‖ γ_i).
+    /// The hash of the released fragment: SHA-256(s_i ‖ γ_i).
     pub fragment_hash: &'a Hash,
-    /// Applied index at the decision.
+    /// The last applied log index at the time of the decision.
     pub state_index: u64,
     /// Log index of the version.
     pub record_index: u64,
-    /// Chain value there.
+    /// The hash chain value at `record_index`.
     pub record_chain: &'a Hash,
     /// Last multiple of 256 at or below the state index.
     pub anchor_index: u64,
-    /// Chain value there.
+    /// The hash chain value at `anchor_index`.
     pub anchor_chain: &'a Hash,
 }
 
-/// The bytes that a signer of a roster signs.
+/// Returns the bytes that each signer of a roster signs.
 pub fn roster_signature(roster_hash: &Hash) -> Vec<u8> {
     enc(&[b"symbolon/v1/roster-signature", roster_hash])
 }
 
-/// The hash of a roster body; clients pin that of genesis.
+/// Returns the hash of a roster body. Clients pin the hash of genesis.
 pub fn roster_hash(body: &[u8]) -> Hash {
     sha256(&enc(&[b"symbolon/v1/roster", body]))
 }

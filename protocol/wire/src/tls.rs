@@ -1,9 +1,9 @@
 //! TLS 1.3 with X25519MLKEM768 and no other group, mutual, without tickets, resumption or 0-RTT.
 //!
-//! There is no certificate authority here. A client shows a self-signed certificate of which only the key counts. A node's
-//! leaf is issued by the identity key in its token and is verified with the roster's key for that node and nothing else:
-//! names, extensions and chains are ignored, so nothing crafted into them can matter. So are the dates, which would only
-//! shut out machines whose clocks are wrong.
+//! There is no certificate authority. A client presents a self-signed certificate, of which only the key matters. A
+//! node's leaf certificate is issued by the identity key in its HSM token, and is verified only against the roster's
+//! key for that node. Names, extensions and chains are ignored, so nothing crafted into them can have an effect.
+//! Validity dates are ignored too, because they would only lock out machines whose clocks are wrong.
 
 use crate::frame::{ALPN_CLIENT, ALPN_PEER, ALPN_UNSEAL};
 use p256::ecdsa::Signature;
@@ -24,7 +24,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// The one key-exchange group, as it is written into audit records and `status`.
 pub const GROUP: &str = "X25519MLKEM768";
 
-/// Longest certificate, bytes.
+/// Maximum size of a certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;
 
 /// Why a certificate is refused.
@@ -57,16 +57,16 @@ pub enum TlsError {
 
 /// A certificate and its key, ready for a handshake.
 pub struct Identity {
-    /// DER.
+    /// The certificate, in DER.
     pub certificate: CertificateDer<'static>,
-    /// PKCS#8.
+    /// The private key, in PKCS#8.
     pub key: PrivateKeyDer<'static>,
 }
 
-/// The parts of a certificate that count.
+/// The parts of a leaf certificate that are verified.
 #[derive(Debug, Clone)]
 pub struct Leaf {
-    /// Its key.
+    /// The certificate's public key.
     pub key: VerifyingKey,
     signed: Vec<u8>,
     signature: Vec<u8>,
@@ -100,7 +100,8 @@ impl Leaf {
     }
 }
 
-/// The provider: one group, and AES-256 before AES-128 (which QUIC's initial packets need).
+/// Returns the rustls crypto provider: one key-exchange group, and AES-256 preferred over AES-128 (which QUIC's initial
+/// packets need).
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     provider.kx_groups = vec![aws_lc_rs::kx_group::X25519MLKEM768];
@@ -111,11 +112,11 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// The configuration of a node: all protocols, any P-256 client certificate. The node identifies the
-/// client for every request, from its own state.
+/// Returns a node's server configuration, which accepts all ALPN protocols and any P-256 client certificate. The node
+/// identifies the client for every request, from its own state.
 pub fn server_config(identity: Identity) -> Result<ServerConfig, TlsError> {
     let provider = provider();
-    let verifier = Arc::new(AnyClient {
+    let verifier = Arc::new(AnyClientVerifier {
         provider: provider.clone(),
     });
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -129,8 +130,9 @@ pub fn server_config(identity: Identity) -> Result<ServerConfig, TlsError> {
     Ok(config)
 }
 
-/// The configuration of a client, or of a connecting peer. `expected` is the identity key that must have issued the
-/// node's leaf; `None` only to fetch the roster chain by its pinned hash, over a connection that sends nothing.
+/// Returns the configuration of a client, or of a connecting peer. `expected` is the identity key that must have issued
+/// the node's leaf. Pass `None` only to fetch the roster chain by its pinned hash, over a connection that sends
+/// nothing.
 pub fn client_config(
     identity: Identity,
     alpn: &[u8],
@@ -154,7 +156,7 @@ pub fn client_config(
     Ok(config)
 }
 
-/// A self-signed certificate over a registered key. `pkcs8` is the key; dates are seconds since 1970.
+/// Creates a self-signed certificate for a registered key. `pkcs8` is the key, and the dates are in seconds since 1970.
 pub fn self_signed(pkcs8: &[u8], not_before_s: u64, not_after_s: u64) -> Result<Identity, TlsError> {
     let key =
         rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &rcgen::PKCS_ECDSA_P256_SHA256)?;
@@ -165,7 +167,7 @@ pub fn self_signed(pkcs8: &[u8], not_before_s: u64, not_after_s: u64) -> Result<
     })
 }
 
-/// A node's leaf over the TLS key of this boot, issued by the identity key in its token.
+/// Creates a node's leaf certificate for the TLS key of this boot, issued by the identity key in its HSM token.
 pub fn node_leaf(
     tls_pkcs8: &[u8],
     identity: &VerifyingKey,
@@ -179,7 +181,7 @@ pub fn node_leaf(
     )?;
     let issuer = Issuer::new(
         params(not_before_s, not_after_s),
-        TokenKey {
+        HsmIdentityKey {
             point: identity.sec1().to_vec(),
             sign,
         },
@@ -200,7 +202,7 @@ fn private_key(pkcs8: &[u8]) -> PrivateKeyDer<'static> {
 }
 
 fn params(not_before_s: u64, not_after_s: u64) -> CertificateParams {
-    let at = |seconds: u64| {
+    let to_date = |seconds: u64| {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
     };
@@ -208,18 +210,18 @@ fn params(not_before_s: u64, not_after_s: u64) -> CertificateParams {
     name.push(DnType::CommonName, "symbolon");
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
-    params.not_before = at(not_before_s);
-    params.not_after = at(not_after_s);
+    params.not_before = to_date(not_before_s);
+    params.not_after = to_date(not_after_s);
     params
 }
 
-/// The identity key in a token, as a signing key for rcgen.
-struct TokenKey<'a> {
+/// The identity key in an HSM token, as a signing key for rcgen.
+struct HsmIdentityKey<'a> {
     point: Vec<u8>,
     sign: &'a dyn Fn(&[u8]) -> Option<[u8; 64]>,
 }
 
-impl rcgen::PublicKeyData for TokenKey<'_> {
+impl rcgen::PublicKeyData for HsmIdentityKey<'_> {
     fn der_bytes(&self) -> &[u8] {
         &self.point
     }
@@ -229,7 +231,7 @@ impl rcgen::PublicKeyData for TokenKey<'_> {
     }
 }
 
-impl rcgen::SigningKey for TokenKey<'_> {
+impl rcgen::SigningKey for HsmIdentityKey<'_> {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature = (self.sign)(message).ok_or(rcgen::Error::RemoteKeyError)?;
         let signature = Signature::from_slice(&signature).map_err(|_| rcgen::Error::RemoteKeyError)?;
@@ -237,14 +239,14 @@ impl rcgen::SigningKey for TokenKey<'_> {
     }
 }
 
-fn refused(why: CertificateRefused) -> rustls::Error {
-    rustls::Error::InvalidCertificate(match why {
+fn to_tls_error(reason: CertificateRefused) -> rustls::Error {
+    rustls::Error::InvalidCertificate(match reason {
         CertificateRefused::Malformed | CertificateRefused::NotP256 => CertificateError::BadEncoding,
         CertificateRefused::NotTheNode => CertificateError::ApplicationVerificationFailure,
     })
 }
 
-/// How both verifiers check the signatures of a handshake.
+/// Implements the verification of handshake signatures, which both certificate verifiers share.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(
@@ -281,13 +283,13 @@ macro_rules! handshake_signatures {
     };
 }
 
-/// Accepts any P-256 client certificate; possession of the key is proved by the handshake.
+/// A client certificate verifier that accepts any P-256 certificate. The handshake proves possession of the key.
 #[derive(Debug)]
-struct AnyClient {
+struct AnyClientVerifier {
     provider: Arc<CryptoProvider>,
 }
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for AnyClientVerifier {
     fn root_hint_subjects(&self) -> &[RustlsName] {
         &[]
     }
@@ -298,14 +300,14 @@ impl ClientCertVerifier for AnyClient {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        Leaf::parse(end_entity).map_err(refused)?;
+        Leaf::parse(end_entity).map_err(to_tls_error)?;
         Ok(ClientCertVerified::assertion())
     }
 
     handshake_signatures!();
 }
 
-/// Accepts the leaf that the expected identity key issued.
+/// A server certificate verifier that accepts only a leaf that the expected identity key issued.
 struct TheNode {
     provider: Arc<CryptoProvider>,
     expected: Option<VerifyingKey>,
@@ -329,9 +331,9 @@ impl ServerCertVerifier for TheNode {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let leaf = Leaf::parse(end_entity).map_err(refused)?;
+        let leaf = Leaf::parse(end_entity).map_err(to_tls_error)?;
         if let Some(expected) = &self.expected {
-            leaf.issued_by(expected, self.verify.as_ref()).map_err(refused)?;
+            leaf.issued_by(expected, self.verify.as_ref()).map_err(to_tls_error)?;
         }
         Ok(ServerCertVerified::assertion())
     }

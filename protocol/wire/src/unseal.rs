@@ -1,4 +1,4 @@
-//! The operators' keys to unseal nodes, and how their parts are sent (docs/specs/unseal.md).
+//! The keys with which operators unseal nodes, and the wire format of their parts (docs/specs/unseal.md).
 
 use std::fmt;
 
@@ -24,15 +24,15 @@ const TERMS_LABEL: &[u8] = b"symbolon/v1/unseal/terms";
 const DEALING_LABEL: &[u8] = b"symbolon/v1/unseal/dealing";
 const CHANNEL_LABEL: &[u8] = b"symbolon/v1/unseal/channel";
 
-/// Label under which both ends export a value of their TLS connection (RFC 9266 has the reasons).
+/// The TLS exporter label for channel binding (RFC 9266 has the reasons).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-symbolon-unseal";
 
-/// Bytes of one part on the wire.
+/// The size in bytes of one holder's part on the wire.
 const PART_BYTES: usize = 97;
 /// Largest encoded request: a holder sends at most one part for each of the few sets of keys that a node has.
 pub const REQUEST_BYTES_MAX: usize = UNSEAL_BYTES_MAX + 4 + 8 * PART_BYTES;
 
-/// Why keys are refused.
+/// The reason why unseal keys are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadKeys {
     /// The keys do not parse.
@@ -47,9 +47,9 @@ pub enum BadKeys {
     /// Too many holders, or more needed than there are.
     #[error("{needed} of {holders} holders: at least 1 and at most all of 1 to {UNSEAL_HOLDERS_MAX} can be needed")]
     Counts {
-        /// How many are needed.
+        /// The number of holders needed to unseal.
         needed: u32,
-        /// How many there are.
+        /// The total number of holders.
         holders: usize,
     },
     /// An invalid dealing.
@@ -57,7 +57,7 @@ pub enum BadKeys {
     Dealing {
         /// The dealer.
         holder: String,
-        /// Why.
+        /// The defect in the dealing.
         why: BadDealing,
     },
     /// A dealing that its holder has not signed.
@@ -68,26 +68,27 @@ pub enum BadKeys {
     },
 }
 
-/// Unseal keys that the holders make together, finished or not. Their contents have been checked.
+/// Validated unseal keys, which the holders generate together in a ceremony. They may still lack some holders'
+/// dealings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Keys {
     message: v1::UnsealKeys,
-    /// Identifies the ceremony.
+    /// The hash that identifies the ceremony.
     pub ceremony: Hash,
     /// The cluster whose nodes they unseal.
     pub cluster: ClusterId,
-    /// Rises with each ceremony.
+    /// The generation number, which increases with each ceremony.
     pub generation: u64,
     /// Number of holders needed to unseal a node.
     pub needed: u16,
-    /// All holders of a share, by place.
+    /// All holders of a share. A holder's place is their position in this list, starting at 1.
     pub holders: Vec<Operator>,
     /// The dealings made so far, each with its dealer's place.
     dealings: Vec<(u16, Dealing)>,
 }
 
 impl Keys {
-    /// New terms, without any dealing.
+    /// Starts a ceremony: creates its terms, without any dealing.
     ///
     /// # Errors
     /// [`BadKeys::Counts`].
@@ -107,10 +108,10 @@ impl Keys {
             holders: holders.iter().map(Operator::to_message).collect(),
             nonce: Bytes::copy_from_slice(&nonce),
         };
-        Self::of_terms(terms.encode_to_vec().into())
+        Self::from_terms(terms.encode_to_vec().into())
     }
 
-    fn of_terms(encoded: Bytes) -> Result<Self, BadKeys> {
+    fn from_terms(encoded: Bytes) -> Result<Self, BadKeys> {
         let terms = v1::UnsealTerms::decode(encoded.clone()).map_err(|_| BadKeys::Form)?;
         fixed::<32>("nonce", &terms.nonce)?;
         let holders = parse_operators(&terms.holders)?;
@@ -136,21 +137,21 @@ impl Keys {
         })
     }
 
-    /// Checks a message: each of its dealings, and the dealer's signature.
+    /// Parses a message, and verifies each of its dealings and the dealer's signature.
     ///
     /// # Errors
-    /// [`BadKeys`], by defect.
+    /// [`BadKeys`], which names the defect.
     pub fn parse(message: &v1::UnsealKeys, verify: &(impl Verify + ?Sized)) -> Result<Self, BadKeys> {
-        let mut keys = Self::of_terms(message.terms.clone())?;
-        for found in &message.dealings {
-            let place = u16::try_from(found.place).map_err(|_| BadKeys::Form)?;
+        let mut keys = Self::from_terms(message.terms.clone())?;
+        for signed_dealing in &message.dealings {
+            let place = u16::try_from(signed_dealing.place).map_err(|_| BadKeys::Form)?;
             let last = keys.dealings.last().map_or(0, |(last, _)| *last);
             let holder = keys.holder(place).filter(|_| place > last).ok_or(BadKeys::Form)?;
             let name = holder.name.clone();
-            let dealing = from_message(found)?;
+            let dealing = from_message(signed_dealing)?;
             let signed = dealing_bytes(&keys.ceremony, place, &dealing);
             if verify
-                .p256(&holder.key, &signed, &fixed("signature", &found.signature)?)
+                .p256(&holder.key, &signed, &fixed("signature", &signed_dealing.signature)?)
                 .is_err()
             {
                 return Err(BadKeys::Signature { holder: name });
@@ -159,36 +160,36 @@ impl Keys {
                 .check(&keys.ceremony, place, keys.needed, keys.holders.len())
                 .map_err(|why| BadKeys::Dealing { holder: name, why })?;
             keys.dealings.push((place, dealing));
-            keys.message.dealings.push(found.clone());
+            keys.message.dealings.push(signed_dealing.clone());
         }
         Ok(keys)
     }
 
-    /// The message to send to others.
+    /// Returns the message to send to the other holders.
     #[must_use]
     pub fn message(&self) -> &v1::UnsealKeys {
         &self.message
     }
 
-    /// The holder at a place, from 1.
+    /// Returns the holder at a place, starting at 1.
     #[must_use]
     pub fn holder(&self, place: u16) -> Option<&Operator> {
         self.holders.get(usize::from(place).checked_sub(1)?)
     }
 
-    /// The place of the holder with this key.
+    /// Returns the place of the holder with this key.
     #[must_use]
     pub fn place(&self, key: &VerifyingKey) -> Option<u16> {
-        let found = self.holders.iter().position(|holder| holder.key == *key)?;
-        u16::try_from(found + 1).ok()
+        let position = self.holders.iter().position(|holder| holder.key == *key)?;
+        u16::try_from(position + 1).ok()
     }
 
-    /// The holders who have not dealt yet. There are no keys without them.
+    /// Returns the holders who have not dealt yet. The keys cannot be used until they have.
     pub fn missing(&self) -> impl Iterator<Item = &Operator> {
-        let dealt = |place: usize| self.dealings.iter().any(|(other, _)| usize::from(*other) == place);
+        let has_dealt = |place: usize| self.dealings.iter().any(|(other, _)| usize::from(*other) == place);
         (1..)
             .zip(&self.holders)
-            .filter(move |(place, _)| !dealt(*place))
+            .filter(move |(place, _)| !has_dealt(*place))
             .map(|(_, holder)| holder)
     }
 
@@ -203,8 +204,8 @@ impl Keys {
         key: &SigningKey,
     ) -> Result<(), BadKeys> {
         let place = self.place(key.verifying_key()).ok_or(BadKeys::Form)?;
-        let at = self.dealings.partition_point(|(other, _)| *other < place);
-        if self.dealings.get(at).is_some_and(|(other, _)| *other == place) {
+        let position = self.dealings.partition_point(|(other, _)| *other < place);
+        if self.dealings.get(position).is_some_and(|(other, _)| *other == place) {
             return Ok(());
         }
         let holders: Vec<VerifyingKey> = self.holders.iter().map(|holder| holder.key.clone()).collect();
@@ -213,48 +214,49 @@ impl Keys {
         let signature = key.sign(&dealing_bytes(&self.ceremony, place, &dealing));
         self.message
             .dealings
-            .insert(at, to_message(place, &dealing, &signature));
-        self.dealings.insert(at, (place, dealing));
+            .insert(position, to_message(place, &dealing, &signature));
+        self.dealings.insert(position, (place, dealing));
         Ok(())
     }
 
-    /// All dealings; `None` until every holder has dealt.
-    fn whole(&self) -> Option<Vec<Dealing>> {
-        let whole = self.dealings.len() == self.holders.len();
-        whole.then(|| self.dealings.iter().map(|(_, dealing)| dealing.clone()).collect())
+    /// Returns all dealings, or `None` until every holder has dealt.
+    fn complete_dealings(&self) -> Option<Vec<Dealing>> {
+        let is_complete = self.dealings.len() == self.holders.len();
+        is_complete.then(|| self.dealings.iter().map(|(_, dealing)| dealing.clone()).collect())
     }
 
-    /// The share of the holder of `key`. `None` until every holder has dealt, or if the key is no holder's.
+    /// Returns the share of the holder of `key`. Returns `None` until every holder has dealt, or if the key belongs to
+    /// no holder.
     ///
     /// # Errors
     /// [`WrongShare`] names the dealer who cheated.
     pub fn share(&self, aead: &(impl Aead + ?Sized), key: &SigningKey) -> Result<Option<Share>, WrongShare> {
-        match (self.place(key.verifying_key()), self.whole()) {
+        match (self.place(key.verifying_key()), self.complete_dealings()) {
             (Some(place), Some(dealings)) => Share::collect(aead, key, &self.ceremony, place, &dealings).map(Some),
             _ => Ok(None),
         }
     }
 
-    /// The share that was stored as `bytes`, if it belongs to these keys.
+    /// Returns the share that was stored as `bytes`, if it belongs to these keys.
     #[must_use]
     pub fn find_share(&self, bytes: &Secret<32>) -> Option<Share> {
-        Share::find(bytes, &self.whole()?, u16::try_from(self.holders.len()).ok()?)
+        Share::find(bytes, &self.complete_dealings()?, u16::try_from(self.holders.len()).ok()?)
     }
 
-    /// The public part of a holder's share.
+    /// Returns the public part of a holder's share.
     #[must_use]
     pub fn public_share(&self, place: u16) -> Option<Point> {
         self.holder(place)?;
-        public_share(&self.whole()?, place)
+        public_share(&self.complete_dealings()?, place)
     }
 
-    /// The public key that belongs to all shares together; `None` until every holder has dealt.
+    /// Returns the joint public key of all shares, or `None` until every holder has dealt.
     #[must_use]
     pub fn public_key(&self) -> Option<Point> {
-        public_key(&self.whole()?)
+        public_key(&self.complete_dealings()?)
     }
 
-    /// The point of a node of the roster, for these keys.
+    /// Returns a node's point for these keys.
     #[must_use]
     pub fn point(&self, node: &Node) -> NodePoint {
         NodePoint::new(
@@ -266,15 +268,15 @@ impl Keys {
     }
 }
 
-fn from_message(found: &v1::UnsealDealing) -> Result<Dealing, BadKeys> {
-    let commitments = found.commitments.iter().map(|point| fixed("commitment", point));
-    let sealed = found.sealed.iter().map(|sealed| {
+fn from_message(message: &v1::UnsealDealing) -> Result<Dealing, BadKeys> {
+    let commitments = message.commitments.iter().map(|point| fixed("commitment", point));
+    let sealed = message.sealed.iter().map(|sealed| {
         let value = fixed::<48>("sealed share", &sealed.sealed)?;
         Ok((fixed("point", &sealed.point)?, value.to_vec()))
     });
     Ok(Dealing {
         commitments: commitments.collect::<Result<_, _>>()?,
-        knowledge: fixed("knowledge", &found.knowledge)?,
+        knowledge: fixed("knowledge", &message.knowledge)?,
         sealed: sealed.collect::<Result<_, CommandError>>()?,
     })
 }
@@ -297,7 +299,7 @@ fn to_message(place: u16, dealing: &Dealing, signature: &P256Signature) -> v1::U
     }
 }
 
-/// The bytes that a dealer signs.
+/// Returns the bytes that a dealer signs.
 fn dealing_bytes(ceremony: &Hash, place: u16, dealing: &Dealing) -> Vec<u8> {
     let sealed = dealing.sealed.iter().flat_map(|(point, value)| [&point[..], value]);
     enc(&[
@@ -310,7 +312,8 @@ fn dealing_bytes(ceremony: &Hash, place: u16, dealing: &Dealing) -> Vec<u8> {
     ])
 }
 
-/// The bytes that a node's token signs for an operator, to prove that it is at the other end of this connection now.
+/// Returns the bytes that a node's HSM token signs to prove to an operator that the node is at the other end of this
+/// connection.
 #[must_use]
 pub fn channel_bytes(cluster: ClusterId, node: u16, nonce: &[u8], exported: &[u8; 32]) -> Vec<u8> {
     enc(&[CHANNEL_LABEL, cluster.bytes(), &node.to_be_bytes(), nonce, exported])
