@@ -1,9 +1,10 @@
-//! How a booted node joins consensus: it asks the other nodes how far the log has got, and answers the same question
-//! for them. It also notices when a newer boot of this node replaces it (docs/contributing/design/boot-and-restore.md).
+//! Admission of a booted node to consensus: it asks the other nodes for their log positions, and answers the same
+//! question for them. It also notices when a newer boot of this node replaces it
+//! (docs/contributing/design/boot-and-restore.md).
 
 use crate::copies;
 use crate::member::{Member, Standing, error};
-use crate::start::{StartError, remember_boots};
+use crate::start::{StartError, store_boot_counter};
 use crate::succession::check_boot;
 use bytes::Bytes;
 use prost::Message;
@@ -18,23 +19,23 @@ use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response
 use tokio::sync::mpsc;
 
 /// How long one node may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that did not answer is asked again after this pause.
-const AGAIN: Duration = Duration::from_millis(50);
-/// One that answered and does not take part yet is asked again after this pause.
-const NOT_YET: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A node that answered but is not admitted yet is asked again after this pause.
+const NOT_ADMITTED_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other nodes until enough have answered, then joins consensus.
 pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let mut admission = Admission::new(&member.roster, member.boot.statement.clone());
     let mut lost = member.lost.subscribe();
     admission.give_up(&member.shown.load().lost);
-    // Nodes that refuse this boot, because an earlier one answers them.
+    // The nodes that reject this boot because an earlier boot still answers them.
     let mut refusing = BTreeMap::new();
-    let (answers, mut answered) = mpsc::unbounded_channel();
-    let mut asking = tokio::task::JoinSet::new();
+    let (answers, mut answer_receiver) = mpsc::unbounded_channel();
+    let mut queries = tokio::task::JoinSet::new();
     for node in member.peers.nodes() {
-        asking.spawn(ask(Arc::clone(member), node, answers.clone()));
+        queries.spawn(ask(Arc::clone(member), node, answers.clone()));
     }
     let stand = loop {
         if let Some(stand) = admission.verdict() {
@@ -52,60 +53,61 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         };
         member.set_standing(Standing::Booting(waiting));
         // The channel never closes: this function holds a sender.
-        let heard = tokio::select! {
+        let report = tokio::select! {
             biased;
-            heard = answered.recv() => heard,
-            () = tokio::time::sleep(ANSWER) => None,
+            report = answer_receiver.recv() => report,
+            () = tokio::time::sleep(ANSWER_TIMEOUT) => None,
             Ok(()) = lost.changed() => {
                 admission.give_up(&lost.borrow_and_update());
                 None
             }
         };
-        let Some((node, answer)) = heard else { continue };
-        while asking.try_join_next().is_some() {}
+        let Some((node, answer)) = report else { continue };
+        while queries.try_join_next().is_some() {}
         let answer = match answer {
             Ok(answer) => answer,
-            Err(told) => {
-                refusing.insert(node, told);
+            Err(message) => {
+                refusing.insert(node, message);
                 continue;
             }
         };
         refusing.remove(&node);
         // A new node has seen no boots, and must not take part with an old one.
         for statement in &answer.fences {
-            if let Some((of, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
-                && of != member.node
+            if let Some((fenced_node, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
+                && fenced_node != member.node
             {
-                member.fences.raise(of, statement).await?;
+                member.fences.raise(fenced_node, statement).await?;
             }
         }
         // If this node's term is far behind, frames from the other nodes raise it step by step.
         let term_max = member.consensus.credible_term().await?;
-        let taken = admission.take(node, &answer, term_max, &member.roster, member.provider.as_ref());
-        if let Err(refused) = taken {
+        let result = admission.take(node, &answer, term_max, &member.roster, member.provider.as_ref());
+        if let Err(refused) = result {
             tracing::warn!(node, %refused, "an answer to this boot does not count");
-            let again = ask(Arc::clone(member), node, answers.clone());
-            asking.spawn(async {
-                tokio::time::sleep(AGAIN).await;
-                again.await;
+            let retry = ask(Arc::clone(member), node, answers.clone());
+            queries.spawn(async {
+                tokio::time::sleep(RETRY_DELAY).await;
+                retry.await;
             });
         }
     };
-    asking.abort_all();
-    let heard = Standpoint {
+    queries.abort_all();
+    let report = Standpoint {
         term: stand.term,
         last: stand.last,
     };
-    member.consensus.admit(heard).await?;
+    member.consensus.admit(report).await?;
     tracing::info!(term = stand.term, last = ?stand.last, "admitted: all other nodes have answered");
-    member.set_standing(Standing::Booting(UNANNOUNCED.to_owned()));
+    member.set_standing(Standing::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
     Ok(())
 }
 
-/// Stops waiting for nodes that the operators have given up: for good, or for this boot if their command names it.
+/// Stops waiting for nodes that the operators have given up on: permanently, or for this boot if their command names
+/// it.
 pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<response::Result, v1::Error> {
-    let malformed = |why: String| error(Code::Malformed, why, "symbolon operator override");
-    let command = ParsedCommand::from_message(command).map_err(|bad| malformed(bad.to_string()))?;
+    let malformed = |reason: String| error(Code::Malformed, reason, "symbolon operator override");
+    let command = ParsedCommand::from_message(command).map_err(|cause| malformed(cause.to_string()))?;
     if command.cluster != member.roster.cluster {
         return Err(error(
             Code::WrongCluster,
@@ -115,26 +117,27 @@ pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<respo
     }
     let operators = member.shown.load().operators(&member.roster);
     let signed = operators.check_signatures(&command, member.provider.as_ref());
-    signed.map_err(|bad| error(Code::TooFewSignatures, bad.to_string(), "symbolon command sign FILE"))?;
-    // As in the log. That time may have stood still for hours, and earlier builds of clients go by it.
+    signed.map_err(|cause| error(Code::TooFewSignatures, cause.to_string(), "symbolon command sign FILE"))?;
+    // Expiry is checked against log time, as in the log. That time may have been stalled for hours, and earlier builds
+    // of clients rely on it.
     if command.expires_ms <= member.shown.load().log_time_ms {
-        let told = "the command has expired";
-        return Err(error(Code::Expired, told, "make it again"));
+        let message = "the command has expired";
+        return Err(error(Code::Expired, message, "make it again"));
     }
-    let own = v1::BootRef {
+    let own_boot = v1::BootRef {
         node: member.node.into(),
         boot_counter: member.boot.signer.boot_counter,
     };
     let (names_this_boot, without) = match &command.payload {
-        Payload::GoOn(go_on) => (go_on.boots.contains(&own), go_on.without.as_slice()),
+        Payload::GoOn(go_on) => (go_on.boots.contains(&own_boot), go_on.without.as_slice()),
         Payload::LoseNode(lose) => (true, std::slice::from_ref(&lose.node)),
         _ => return Err(malformed("the command does not let nodes go on".to_owned())),
     };
     if !names_this_boot || !matches!(member.standing(), Standing::Booting(_)) {
-        let why = format!("node {} does not wait, or has booted since", member.node);
+        let message = format!("node {} does not wait, or has booted since", member.node);
         return Err(error(
             Code::Conflict,
-            why,
+            message,
             "symbolon status, then make the command again",
         ));
     }
@@ -142,9 +145,9 @@ pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<respo
     // The command may be older than the repair of that node.
     for node in &lost {
         let question = peer_request::Kind::Admission(question(member).await);
-        if let Ok(peer_response::Result::Admission(_)) = member.peers.ask(*node, question, ANSWER).await {
-            let told = format!("node {node} answers node {}, and is not lost", member.node);
-            return Err(error(Code::Conflict, told, "symbolon status"));
+        if let Ok(peer_response::Result::Admission(_)) = member.peers.ask(*node, question, ANSWER_TIMEOUT).await {
+            let message = format!("node {node} answers node {}, and is not lost", member.node);
+            return Err(error(Code::Conflict, message, "symbolon status"));
         }
     }
     tracing::warn!(?lost, "operators let this node take part without these");
@@ -152,15 +155,15 @@ pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<respo
     Ok(response::Result::Reported(v1::Reported {}))
 }
 
-/// Why an admitted node does not serve yet.
-pub(crate) const UNANNOUNCED: &str = "waiting for its boot keys in the log";
+/// The reason that an admitted node reports until its boot keys are in the log.
+pub(crate) const WAITING_FOR_BOOT_KEYS: &str = "waiting for its boot keys in the log";
 
 fn waiting_for(nodes: &[u16]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u16::to_string).collect();
     format!("waiting for an answer of node {}", nodes.join(" and "))
 }
 
-/// This boot, and how far its own log has got.
+/// Builds the admission question, which contains this boot's statement and the position of its last log entry.
 async fn question(member: &Member) -> v1::AdmissionQuestion {
     let stand = member.consensus.standpoint().await.ok();
     let last = stand.and_then(|stand| stand.last);
@@ -170,14 +173,14 @@ async fn question(member: &Member) -> v1::AdmissionQuestion {
     }
 }
 
-/// What one node says: where the log stands, or that an earlier boot of this node answers it.
+/// A node's index with its reply: its log position, or the message that an earlier boot of this node still answers it.
 type AdmissionReport = (u16, Result<v1::AdmissionAnswer, String>);
 
-/// Asks one node until it takes part itself.
+/// Polls one node for its log position until that node is admitted itself.
 async fn ask(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<AdmissionReport>) {
     loop {
-        let asked = peer_request::Kind::Admission(question(&member).await);
-        let pause = match member.peers.ask(node, asked, ANSWER).await {
+        let request = peer_request::Kind::Admission(question(&member).await);
+        let pause = match member.peers.ask(node, request, ANSWER_TIMEOUT).await {
             Ok(peer_response::Result::Admission(answer)) => {
                 let done = answer.admitted;
                 // The receiver is gone if this node has heard enough.
@@ -185,23 +188,23 @@ async fn ask(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<Admi
                 if done {
                     return;
                 }
-                NOT_YET
+                NOT_ADMITTED_RETRY_DELAY
             }
             Ok(peer_response::Result::Error(refused)) => {
                 tracing::info!(node, why = refused.message, "no answer to this boot yet");
                 if refused.code == Code::Conflict as u32 {
                     let _ = answers.send((node, Err(refused.message)));
                 }
-                NOT_YET
+                NOT_ADMITTED_RETRY_DELAY
             }
-            Ok(_) | Err(_) => AGAIN,
+            Ok(_) | Err(_) => RETRY_DELAY,
         };
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Tells boot `asker` of `node`, whose own log ends at `last`, this node's term and last log entry. From then on this node
-/// accepts nothing from earlier boots of `node`.
+/// Reports this node's term and last log entry to boot `asker` of `node`, whose own log ends at `last`. From then on
+/// this node accepts nothing from earlier boots of `node`.
 pub(crate) async fn answer(
     member: &Arc<Member>,
     node: u16,
@@ -209,15 +212,15 @@ pub(crate) async fn answer(
     last: Option<v1::LogPlace>,
 ) -> peer_response::Result {
     if let Some(code) = member.standing().ended() {
-        let why = format!("node {} {}", member.node, member.standing().reason());
-        return peer_response::Result::Error(error(code, why, ""));
+        let message = format!("node {} {}", member.node, member.standing().reason());
+        return peer_response::Result::Error(error(code, message, ""));
     }
-    if member.fences.newest(node).as_ref() != Some(asker) && copies::is_one(member, node, asker).await {
-        let told = format!(
+    if member.fences.newest(node).as_ref() != Some(asker) && copies::is_duplicate(member, node, asker).await {
+        let message = format!(
             "the process of node {node} that started first answers node {}",
             member.node
         );
-        return peer_response::Result::Error(error(Code::Conflict, told, "end one of the two"));
+        return peer_response::Result::Error(error(Code::Conflict, message, "end one of the two"));
     }
     match member.fences.raise(node, asker).await {
         Ok(None) => {}
@@ -257,13 +260,13 @@ pub(crate) async fn answer(
 }
 
 /// Waits for proof, signed with this node's identity key, that a newer boot of this node has replaced this one. A
-/// process that has joined consensus stays up and refuses requests with the reason. One that has not joined yet ends;
-/// it has stored the newer boot counter, and its next start counts on from there.
+/// process that has joined consensus stays up and rejects requests with the reason. A process that has not joined yet
+/// exits. It has stored the newer boot counter, so its next start continues from there.
 pub(crate) async fn watch(
     member: &Arc<Member>,
-    mut refused: mpsc::UnboundedReceiver<v1::BootKeys>,
+    mut superseding_boots: mpsc::UnboundedReceiver<v1::BootKeys>,
 ) -> Result<(), StartError> {
-    while let Some(statement) = refused.recv().await {
+    while let Some(statement) = superseding_boots.recv().await {
         let checked = check_boot(&member.rosters, member.provider.as_ref(), &statement);
         let own = BootId::of(&member.boot.statement);
         let newer = checked.is_some_and(|(node, _)| node == member.node) && BootId::of(&statement) > own;
@@ -271,10 +274,10 @@ pub(crate) async fn watch(
             continue;
         }
         let counter = statement.boot_counter;
-        let took_part = member.consensus.is_admitted();
+        let was_admitted = member.consensus.is_admitted();
         supersede(member, counter);
-        remember_boots(&member.local, counter).await?;
-        if !took_part {
+        store_boot_counter(&member.local, counter).await?;
+        if !was_admitted {
             return Err(StartError::Superseded { counter });
         }
     }
@@ -283,7 +286,7 @@ pub(crate) async fn watch(
 
 /// Leaves consensus if the log holds another boot of this node with this one's counter or a later one. The log accepts
 /// each counter once, and a node whose disk was restored counts the same boot twice.
-pub(crate) fn give_way(member: &Member) {
+pub(crate) fn retire_if_superseded(member: &Member) {
     let logged = member.shown.load().boots.get(&member.node).map(|boot| boot.counter);
     if let Some(counter) = logged.filter(|counter| *counter >= member.boot.signer.boot_counter)
         && !member.is_announced()
@@ -292,7 +295,7 @@ pub(crate) fn give_way(member: &Member) {
     }
 }
 
-/// Leaves consensus for good.
+/// Leaves consensus permanently, because the boot with `counter` has replaced this one.
 fn supersede(member: &Member, counter: u64) {
     tracing::error!(
         counter,
@@ -302,13 +305,13 @@ fn supersede(member: &Member, counter: u64) {
     member.set_standing(Standing::Superseded(counter));
 }
 
-/// The frame that tells a node why every boot of it is refused.
-pub(crate) fn refusal(told: String) -> Bytes {
-    let result = Some(peer_response::Result::Error(error(Code::Superseded, told, "")));
+/// Encodes the response that tells a node why all of its boots are rejected.
+pub(crate) fn refusal(reason: String) -> Bytes {
+    let result = Some(peer_response::Result::Error(error(Code::Superseded, reason, "")));
     v1::PeerResponse { result }.encode_to_vec().into()
 }
 
-/// The frame that tells an older boot that `newer` has replaced it.
+/// Encodes the response that tells an older boot that `newer` has replaced it.
 pub(crate) fn replaced(newer: v1::BootKeys) -> Bytes {
     let result = Some(peer_response::Result::Superseded(newer));
     v1::PeerResponse { result }.encode_to_vec().into()

@@ -1,55 +1,56 @@
-//! Anchors: log indices whose chain values every node shows, so that replies of different nodes can be compared
-//! (docs/specs/release.md).
+//! Reply anchors: log indices whose chain values every node includes in its replies, so that replies of different nodes
+//! can be compared (docs/specs/release.md).
 
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
 use symbolon_consensus::StoreFault;
 use symbolon_crypto::Hash;
 
-/// Anchors are this many entries apart; their chain values are kept for ever.
-const EVERY: u64 = 256;
+/// The number of log entries between two anchors. The chain values at anchors are kept forever.
+const ANCHOR_INTERVAL: u64 = 256;
 
-/// What replies are tied to.
+/// Finds and caches the log index and chain value that replies refer to.
 pub(crate) struct Anchor {
-    /// The chain value at 0, which every node knows.
+    /// The chain value at index 0, which every node knows.
     first: Hash,
-    /// The anchor shown last, and the multiple of [`EVERY`] that it was looked up for. Reads share it until the log reaches the next
-    /// multiple.
-    shown: ArcSwapOption<(u64, (u64, Hash))>,
+    /// The last lookup: the applied index divided by [`ANCHOR_INTERVAL`], and the anchor found for it. Reads share it until the
+    /// log reaches the next multiple.
+    cached: ArcSwapOption<(u64, (u64, Hash))>,
 }
 
 impl Anchor {
     pub(crate) fn new(first: Hash) -> Self {
         Self {
             first,
-            shown: ArcSwapOption::empty(),
+            cached: ArcSwapOption::empty(),
         }
     }
 
-    /// The last multiple of [`EVERY`] at or below `applied`, and the chain value there. A snapshot brings the chain
-    /// value at its own index only, so a node that has just taken one over shows an earlier multiple until it reaches
-    /// the next.
+    /// Returns the last multiple of [`ANCHOR_INTERVAL`] at or below `applied`, and the chain value there. A snapshot contains
+    /// only the chain value at its own index, so a node that has just installed one returns an earlier multiple until
+    /// it reaches the next.
     pub(crate) fn at(
         &self,
         applied: u64,
         chain_at: impl Fn(u64) -> Result<Option<Hash>, StoreFault>,
     ) -> Result<(u64, Hash), StoreFault> {
-        let number = applied / EVERY;
-        if let Some(shown) = self.shown.load().as_deref().filter(|shown| shown.0 == number) {
-            return Ok(shown.1);
+        let number = applied / ANCHOR_INTERVAL;
+        if let Some(cached) = self.cached.load().as_deref().filter(|cached| cached.0 == number) {
+            return Ok(cached.1);
         }
-        let at = |number: u64| Ok(chain_at(number * EVERY)?.map(|chain| (number * EVERY, chain)));
-        let found = match at(number)? {
-            Some(found) => found,
-            None => known_before(number, (0, self.first), at)?,
+        let at = |number: u64| Ok(chain_at(number * ANCHOR_INTERVAL)?.map(|chain| (number * ANCHOR_INTERVAL, chain)));
+        let anchor = match at(number)? {
+            Some(anchor) => anchor,
+            None => last_known_before(number, (0, self.first), at)?,
         };
-        self.shown.store(Some(Arc::new((number, found))));
-        Ok(found)
+        self.cached.store(Some(Arc::new((number, anchor))));
+        Ok(anchor)
     }
 }
 
-/// The value at a number below `unknown` whose successor has none. The one at 0 is known.
-fn known_before<T>(
+/// Searches by bisection for a number below `unknown` that has a value while its successor has none, and returns that
+/// value. `known` is the value at 0.
+fn last_known_before<T>(
     mut unknown: u64,
     mut known: T,
     at: impl Fn(u64) -> Result<Option<T>, StoreFault>,
@@ -80,8 +81,8 @@ mod tests {
             // Two gaps: the edge of either will do.
             (vec![0, 1, 5, 6], 8, 1),
         ] {
-            let found = known_before(unknown, 0, |number| Ok(known.contains(&number).then_some(number)));
-            assert_eq!(found.unwrap(), expected, "{known:?}");
+            let result = last_known_before(unknown, 0, |number| Ok(known.contains(&number).then_some(number)));
+            assert_eq!(result.unwrap(), expected, "{known:?}");
         }
     }
 
@@ -93,21 +94,21 @@ mod tests {
 
     #[test]
     fn the_last_known_anchor_is_shown_and_looked_up_once() {
-        let (anchor, looked) = (Anchor::new([1; 32]), Cell::new(0));
-        let chain = |index: u64| [u8::try_from(index / EVERY).unwrap() + 1; 32];
+        let (anchor, lookups) = (Anchor::new([1; 32]), Cell::new(0));
+        let chain = |index: u64| [u8::try_from(index / ANCHOR_INTERVAL).unwrap() + 1; 32];
         // A snapshot left a gap from 3 × 256 on.
         let at = |applied: u64| {
             anchor.at(applied, |index| {
-                looked.set(looked.get() + 1);
-                Ok((index < 3 * EVERY).then(|| chain(index)))
+                lookups.set(lookups.get() + 1);
+                Ok((index < 3 * ANCHOR_INTERVAL).then(|| chain(index)))
             })
         };
         for (applied, expected) in [(0, 0), (255, 0), (256, 256), (700, 512), (9 * 256, 512)] {
-            let shown = (expected, chain(expected));
-            assert_eq!(at(applied).unwrap(), shown, "{applied}");
-            let before = looked.get();
-            assert_eq!(at(applied).unwrap(), shown, "{applied}");
-            assert_eq!(looked.get(), before, "{applied} is looked for again");
+            let cached = (expected, chain(expected));
+            assert_eq!(at(applied).unwrap(), cached, "{applied}");
+            let before = lookups.get();
+            assert_eq!(at(applied).unwrap(), cached, "{applied}");
+            assert_eq!(lookups.get(), before, "{applied} is looked for again");
         }
     }
 }

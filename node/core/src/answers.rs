@@ -1,5 +1,5 @@
-//! Answers without key material: listings, metadata, what a writer must know, status, the audit log. Policy decides
-//! each request, and the decision is recorded like that of a read.
+//! Requests whose responses contain no key material: listings, metadata, the information that a writer needs, status
+//! and the audit log. Policy decides each request, and the decision is recorded like that of a read.
 
 use crate::audit::Entries;
 use crate::machine::ViewAdapter;
@@ -26,11 +26,11 @@ use symbolon_wire::path::Path;
 use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, tls};
 
-/// Principals that one answer shows.
+/// The maximum number of principals in one response.
 const PRINCIPALS_MAX: usize = 10_000;
 
-/// Changes that a client may ask about, in the order of their numbers on the wire, from 1.
-const CHANGES: [Action; 5] = [
+/// The write actions that a client may ask about, in the order of their numbers on the wire, starting at 1.
+const WRITE_ACTIONS: [Action; 5] = [
     Action::Write,
     Action::Delete,
     Action::Undelete,
@@ -38,24 +38,26 @@ const CHANGES: [Action; 5] = [
     Action::WriteMetadata,
 ];
 
-/// One request being answered.
+/// The context of one client request while it is answered.
 pub(crate) struct Answering<'a> {
     pub(crate) member: &'a Arc<Member>,
-    /// The client that asks.
+    /// The client that sent the request.
     pub(crate) client: &'a Client,
-    /// The token with which it logged in, if it did.
+    /// The client's OIDC login, if it has logged in.
     pub(crate) login: Option<Arc<Login>>,
     /// SHA-256 of the request as received.
     pub(crate) request_hash: &'a Hash,
-    /// The purpose that it states.
+    /// The purpose that the client states.
     pub(crate) purpose: &'a str,
-    /// `context.secrets`.
+    /// The value of `context.secrets` in policies: how many different secrets the client has requested in this hour.
     pub(crate) secrets: u32,
 }
 
+/// The result of a request: the response body, or the error for the client.
 pub(crate) type Answer = Result<response::Result, v1::Error>;
 
 impl Answering<'_> {
+    /// Describes the client and its request for the policy gate.
     pub(crate) fn asker(&self) -> Asker<'_> {
         Asker {
             client_key: &self.client.key,
@@ -68,11 +70,13 @@ impl Answering<'_> {
         }
     }
 
-    pub(crate) fn on_scene<T>(&self, decide: impl FnOnce(&Scene<'_>) -> Result<T, Fault>) -> Result<T, v1::Error> {
-        let decided = self.member.on_scene(|scene, _| decide(scene));
+    /// Runs `decide` on the newest state, and converts a state fault to an error for the client.
+    pub(crate) fn with_scene<T>(&self, decide: impl FnOnce(&Scene<'_>) -> Result<T, Fault>) -> Result<T, v1::Error> {
+        let decided = self.member.with_scene(|scene, _| decide(scene));
         decided?.map_err(broken)
     }
 
+    /// Waits until this node has applied all entries accepted so far, and at least `min_index`.
     pub(crate) async fn fresh(&self, min_index: u64) -> Result<(), v1::Error> {
         catch_up(
             self.member,
@@ -83,12 +87,13 @@ impl Answering<'_> {
         .await
     }
 
-    /// Decides and records the decision.
-    async fn allowed(&self, action: Action, path: Option<&str>, folder: bool) -> Result<(), v1::Error> {
-        let ruling: Ruling = self.on_scene(|scene| gate::rule_answer(scene, &self.asker(), action, path, folder))?;
+    /// Evaluates policy for `action` and records the decision. Fails if the action is denied.
+    async fn authorize(&self, action: Action, path: Option<&str>, folder: bool) -> Result<(), v1::Error> {
+        let ruling: Ruling = self.with_scene(|scene| gate::rule_answer(scene, &self.asker(), action, path, folder))?;
         self.record(ruling).await
     }
 
+    /// Writes a decision to the audit log. Fails if the decision is a denial.
     pub(crate) async fn record(&self, ruling: Ruling) -> Result<(), v1::Error> {
         match self.member.releases.answer(ruling).await? {
             Recorded::Answered(..) => Ok(()),
@@ -100,40 +105,40 @@ impl Answering<'_> {
         }
     }
 
-    /// Computes an answer that was [allowed](Self::allowed) from the newest state, if it is still allowed there: rights
-    /// may have been revoked while the record was written.
-    async fn answered<T>(
+    /// Computes an [authorized](Self::authorize) response from the newest state, if it is still allowed there.
+    /// Permissions may have been revoked while the audit record was written.
+    async fn if_still_allowed<T>(
         &self,
         (action, path, folder): (Action, Option<&str>, bool),
         answer: impl FnOnce(&Scene<'_>, &Caller) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
-        let answered = self.on_scene(|scene| {
+        let result = self.with_scene(|scene| {
             let ruling = gate::rule_answer(scene, &self.asker(), action, path, folder)?;
             match ruling.answers() {
                 Some(caller) => answer(scene, caller).map(Ok),
                 None => Ok(Err(ruling)),
             }
         })?;
-        match answered {
+        match result {
             Ok(answer) => Ok(answer),
-            Err(refusing) => {
-                self.record(refusing).await?;
+            Err(denial) => {
+                self.record(denial).await?;
                 Err(error(Code::Internal, "a refusal is no answer", ""))
             }
         }
     }
 
-    /// A folder's children; an entry shows only if `list` is permitted on it.
+    /// Lists a folder's children. An entry appears only if `list` is permitted on it.
     pub(crate) async fn list(&self, request: v1::ListRequest) -> Answer {
         self.fresh(request.min_index).await?;
-        self.allowed(Action::List, Some(&request.path), true).await?;
+        self.authorize(Action::List, Some(&request.path), true).await?;
         let limit = if request.limit == 0 {
             LIST_MAX
         } else {
             request.limit.min(LIST_MAX)
         } as usize;
-        let asked = (Action::List, Some(request.path.as_str()), true);
-        let listed = self.answered(asked, |scene, caller| {
+        let access = (Action::List, Some(request.path.as_str()), true);
+        let listing = self.if_still_allowed(access, |scene, caller| {
             let mut after = request.after.clone();
             let mut entries = Vec::new();
             // Reads pages of existing children and filters them by permission, until the answer is full.
@@ -153,10 +158,10 @@ impl Answering<'_> {
                     _ => break,
                 }
             }
-            let more = cut(&mut entries, limit);
+            let more = truncate_listing(&mut entries, limit);
             Ok((entries, more, scene.state_index))
         });
-        let (entries, more, state_index) = listed.await?;
+        let (entries, more, state_index) = listing.await?;
         Ok(response::Result::List(v1::ListReply {
             entries,
             more,
@@ -164,6 +169,7 @@ impl Answering<'_> {
         }))
     }
 
+    /// Returns whether the caller may see `child` in a listing of `folder`.
     fn shown(&self, scene: &Scene<'_>, caller: &Caller, folder: &str, child: &Child) -> bool {
         let path = if folder.is_empty() {
             child.name.clone()
@@ -173,14 +179,14 @@ impl Answering<'_> {
         gate::shown(scene, &self.asker(), caller, Action::List, &path, child.folder)
     }
 
-    /// A secret's versions.
+    /// Returns a secret's versions and metadata.
     pub(crate) async fn metadata(&self, request: v1::MetadataRequest) -> Answer {
         self.fresh(request.min_index).await?;
-        self.allowed(Action::ReadMetadata, Some(&request.path), false).await?;
+        self.authorize(Action::ReadMetadata, Some(&request.path), false).await?;
         let path = parse(&request.path)?;
         let n = self.member.roster.n();
-        let asked = (Action::ReadMetadata, Some(request.path.as_str()), false);
-        let found = self.answered(asked, |scene, Caller { subject, .. }| {
+        let access = (Action::ReadMetadata, Some(request.path.as_str()), false);
+        let reply = self.if_still_allowed(access, |scene, Caller { subject, .. }| {
             let Some((id, secret)) = query::secret_at(scene.view, subject.tenant, &path)? else {
                 return Ok(None);
             };
@@ -219,44 +225,45 @@ impl Answering<'_> {
                 settings: settings(&secret),
             }))
         });
-        let found = found.await?;
+        let reply = reply.await?;
         let message = format!("there is no secret at {path}");
-        found
+        reply
             .map(response::Result::Metadata)
             .ok_or_else(|| error(Code::NotFound, message, "symbolon list"))
     }
 
-    /// A change that the client may make at a path: the one with this number on the wire or, for 0, any of them.
-    async fn change_allowed(&self, number: u32, path: &str) -> Result<Action, v1::Error> {
-        let place = usize::try_from(number).unwrap_or(usize::MAX);
-        let changes = match place.checked_sub(1) {
-            None => &CHANGES[..],
-            Some(place) => CHANGES.get(place..=place).ok_or_else(|| {
+    /// Returns a write action that the client may perform at `path`: the one with this number on the wire or, for 0,
+    /// any of them.
+    async fn authorize_change(&self, number: u32, path: &str) -> Result<Action, v1::Error> {
+        let position = usize::try_from(number).unwrap_or(usize::MAX);
+        let changes = match position.checked_sub(1) {
+            None => &WRITE_ACTIONS[..],
+            Some(position) => WRITE_ACTIONS.get(position..=position).ok_or_else(|| {
                 let message = format!("there is no change number {number}");
                 error(Code::Malformed, message, "update the nodes")
             })?,
         };
-        let mut first = None;
+        let mut first_denial = None;
         for change in changes {
-            match self.allowed(*change, Some(path), false).await {
+            match self.authorize(*change, Some(path), false).await {
                 Ok(()) => return Ok(*change),
-                Err(refused) if refused.code == Code::Denied as u32 => first = first.or(Some(refused)),
+                Err(refused) if refused.code == Code::Denied as u32 => first_denial = first_denial.or(Some(refused)),
                 Err(refused) => return Err(refused),
             }
         }
-        Err(first.unwrap_or_default())
+        Err(first_denial.unwrap_or_default())
     }
 
-    /// What a client must know to make a change, if it is allowed to make it.
+    /// Returns the information that a client needs to change a secret, if it is allowed to make that change.
     pub(crate) async fn resolve(&self, request: v1::ResolveRequest) -> Answer {
         self.fresh(request.min_index).await?;
         let path = parse(&request.path)?;
-        let action = self.change_allowed(request.action, &request.path).await?;
-        let reply = self.answered(
+        let action = self.authorize_change(request.action, &request.path).await?;
+        let reply = self.if_still_allowed(
             (action, Some(request.path.as_str()), false),
             |scene, Caller { subject, .. }| {
-                let found = query::secret_at(scene.view, subject.tenant, &path)?;
-                let nothing_there = v1::ResolveReply {
+                let existing = query::secret_at(scene.view, subject.tenant, &path)?;
+                let empty_reply = v1::ResolveReply {
                     tenant: Bytes::copy_from_slice(subject.tenant.bytes()),
                     principal: Bytes::copy_from_slice(subject.id.bytes()),
                     log_time_ms: scene.log_time_ms,
@@ -264,14 +271,14 @@ impl Answering<'_> {
                     state_index: scene.state_index,
                     ..v1::ResolveReply::default()
                 };
-                Ok(match found {
-                    None => nothing_there,
+                Ok(match existing {
+                    None => empty_reply,
                     Some((id, secret)) => v1::ResolveReply {
                         secret: Bytes::copy_from_slice(id.bytes()),
                         latest: secret.latest,
                         metadata_version: query::metadata(scene.view, id)?.version,
                         settings: settings(&secret),
-                        ..nothing_there
+                        ..empty_reply
                     },
                 })
             },
@@ -279,7 +286,7 @@ impl Answering<'_> {
         Ok(response::Result::Resolve(reply.await?))
     }
 
-    /// The policies in force.
+    /// Returns the current policies.
     pub(crate) async fn policies(&self, request: v1::PoliciesRequest) -> Answer {
         self.fresh(request.min_index).await?;
         let reply = self.as_operator_or(Action::ReadPolicy, |scene| {
@@ -298,20 +305,20 @@ impl Answering<'_> {
         Ok(response::Result::Policies(reply.await?))
     }
 
-    /// The registered principals.
+    /// Returns the registered principals.
     pub(crate) async fn principals(&self, request: v1::PrincipalsRequest) -> Answer {
         self.fresh(request.min_index).await?;
         let reply = self.as_operator_or(Action::ReadPolicy, |scene| {
-            let found = query::principals(scene.view, &request.after, PRINCIPALS_MAX)?;
-            let all = found.len() < PRINCIPALS_MAX;
+            let records = query::principals(scene.view, &request.after, PRINCIPALS_MAX)?;
+            let is_complete = records.len() < PRINCIPALS_MAX;
             let level = query::feature_level(scene.view)?;
-            let mut principals: Vec<v1::Principal> = found
+            let mut principals: Vec<v1::Principal> = records
                 .into_iter()
-                .map(|one| principal(one, level, scene.log_time_ms))
+                .map(|record| principal(record, level, scene.log_time_ms))
                 .collect::<Result<_, _>>()?;
             let mut bytes = 0;
-            let fits = |one: &&v1::Principal| {
-                bytes += one.encoded_len();
+            let fits = |entry: &&v1::Principal| {
+                bytes += entry.encoded_len();
                 bytes <= PRINCIPALS_BYTES_MAX
             };
             let count = principals.iter().take_while(fits).count();
@@ -323,16 +330,17 @@ impl Answering<'_> {
             Ok(v1::PrincipalsReply {
                 principals,
                 state_index: scene.state_index,
-                more: more || request.paged && !all,
+                more: more || request.paged && !is_complete,
             })
         });
         Ok(response::Result::Principals(reply.await?))
     }
 
-    /// All changes of operators. Anybody may ask: clients follow them from the genesis roster.
+    /// Returns all changes to the set of operators. Any client may ask, because clients verify them from the genesis
+    /// roster.
     pub(crate) async fn operators(&self, request: v1::OperatorsRequest) -> Answer {
         self.fresh(request.min_index).await?;
-        let reply = self.on_scene(|scene| {
+        let reply = self.with_scene(|scene| {
             Ok(v1::OperatorsReply {
                 changes: symbolon_state::operators::changes(scene.view)?,
                 state_index: scene.state_index,
@@ -341,17 +349,17 @@ impl Answering<'_> {
         Ok(response::Result::Operators(reply?))
     }
 
-    /// Operators set policies and identities with their signatures, before any policy exists, so they may also read
-    /// them. For everyone else Cedar decides.
+    /// Runs `answer` if the client is an operator or if policy allows `action`. Operators set policies and identities
+    /// with their signatures before any policy exists, so they may also read them. For everyone else Cedar decides.
     pub(crate) async fn as_operator_or<T>(
         &self,
         action: Action,
         answer: impl FnOnce(&Scene<'_>) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
         if !self.is_operator() {
-            self.allowed(action, None, false).await?;
+            self.authorize(action, None, false).await?;
         }
-        self.still(action, answer).await
+        self.if_operator_or_still_allowed(action, answer).await
     }
 
     fn is_operator(&self) -> bool {
@@ -363,24 +371,24 @@ impl Answering<'_> {
     }
 
     /// Computes an answer that [`Self::as_operator_or`] has allowed, if it is still allowed.
-    async fn still<T>(
+    async fn if_operator_or_still_allowed<T>(
         &self,
         action: Action,
         answer: impl FnOnce(&Scene<'_>) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
         match self.is_operator() {
-            true => self.on_scene(answer),
-            false => self.answered((action, None, false), |scene, _| answer(scene)).await,
+            true => self.with_scene(answer),
+            false => self.if_still_allowed((action, None, false), |scene, _| answer(scene)).await,
         }
     }
 
-    /// This node's audit log, a page at a time.
+    /// Returns one page of this node's audit log.
     pub(crate) async fn audit(&self, request: v1::AuditRequest) -> Answer {
         self.fresh(0).await?;
         self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
         let limit = u64::from(request.limit.clamp(1, AUDIT_PAGE_MAX));
         let failed = |reason: String| error(Code::Internal, reason, "see the node's log");
-        self.unbroken()?;
+        self.require_intact_audit_log()?;
         let audit = &self.member.audit;
         let checkpoint = audit
             .checkpoint(&self.member.boot)
@@ -402,7 +410,7 @@ impl Answering<'_> {
             }
             Entries::Archived(hashes) => (Vec::new(), hashes),
         };
-        self.still(Action::ReadAudit, |_| Ok(())).await?;
+        self.if_operator_or_still_allowed(Action::ReadAudit, |_| Ok(())).await?;
         let reader = self.member.store.reader();
         let boots = own_boots::all(&self.member.local, &ViewAdapter::new(&reader), self.member.node);
         let boots = boots.map_err(broken)?;
@@ -415,22 +423,23 @@ impl Answering<'_> {
         }))
     }
 
-    /// The versions that this node has lost its fragment of, or has an unproven one of.
+    /// Returns the versions whose fragment this node has lost or, with `unproven`, holds without proof.
     pub(crate) async fn lost_fragments(&self, unproven: bool) -> Answer {
         self.fresh(0).await?;
         self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
-        let named = self.member.holdings.named(self.member, unproven);
-        Ok(response::Result::LostFragments(named.map_err(broken)?))
+        let reply = self.member.holdings.named(self.member, unproven);
+        Ok(response::Result::LostFragments(reply.map_err(broken)?))
     }
 
-    /// Whether the cluster is new, and the roster names the client as an operator: no state says so yet.
+    /// Returns whether the cluster is new and the roster names the client as an operator. The state does not record the
+    /// operators yet.
     fn is_first_operator(&self) -> bool {
         let shown = self.member.shown.load();
         let mut operators = self.member.roster.operators.iter();
         shown.operators.is_none() && operators.any(|operator| operator.key.fingerprint() == self.client.key)
     }
 
-    /// This node's status. Any registered principal may ask for it.
+    /// Returns this node's status. Any registered principal may ask for it.
     pub(crate) fn status(&self) -> Answer {
         if self.member.caller(self.client)?.is_none() && !self.is_first_operator() {
             return Err(unknown_key());
@@ -443,20 +452,20 @@ impl Answering<'_> {
     }
 }
 
-/// Cuts `entries` to `limit`, and returns whether there were more. The client continues after the last name, so a
-/// folder with the name of the last secret stays too.
-fn cut(entries: &mut Vec<v1::ListEntry>, limit: usize) -> bool {
-    let both = match entries.get(limit.saturating_sub(1)..=limit) {
+/// Truncates `entries` to `limit`, and returns whether there were more. The client continues after the last name, so a
+/// folder with the same name as the last secret is kept too.
+fn truncate_listing(entries: &mut Vec<v1::ListEntry>, limit: usize) -> bool {
+    let splits_name = match entries.get(limit.saturating_sub(1)..=limit) {
         Some([last, next]) => last.name == next.name,
         _ => false,
     };
-    let whole = limit + usize::from(both);
-    let more = entries.len() > whole;
-    entries.truncate(whole);
+    let length = limit + usize::from(splits_name);
+    let more = entries.len() > length;
+    entries.truncate(length);
     more
 }
 
-/// A secret's settings for writes; `None` if all are defaults.
+/// Returns a secret's settings for writes, or `None` if all are defaults.
 fn settings(secret: &SecretRecord) -> Option<v1::SecretSettings> {
     let settings = v1::SecretSettings {
         max_versions: secret.max_versions,
@@ -475,12 +484,12 @@ fn parse(path: &str) -> Result<Path, v1::Error> {
     })
 }
 
-/// Bytes of principals in one answer to a client that asks for pages.
+/// The maximum size of the principals in one response to a client that asks for pages.
 const PRINCIPALS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 fn principal(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {
     let mut suspensions = symbolon_state::approvals::grants(&record)?.suspensions;
-    suspensions.retain(|one| one.lasts(now_ms));
+    suspensions.retain(|suspension| suspension.lasts(now_ms));
     Ok(v1::Principal {
         id: record.id,
         tenant: record.tenant,
@@ -496,17 +505,17 @@ fn principal(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Pri
         } else {
             0
         },
-        suspended: record.suspended || suspensions.iter().any(|one| one.path.is_empty()),
+        suspended: record.suspended || suspensions.iter().any(|suspension| suspension.path.is_empty()),
         invited_until_ms: record.invited_until_ms,
         suspensions,
     })
 }
 
-/// Bytes of audit entries in one answer: the rest is for boots and the checkpoint.
+/// The maximum size of the audit entries in one response. The rest of the response is for boots and the checkpoint.
 const AUDIT_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
-/// Cuts `leaves` to what one answer holds: the first ones or, for a tail, the last. Also returns how many before them
-/// are left out.
+/// Limits `leaves` to those that fit in one response: the first ones or, for a tail, the last ones. Also returns how
+/// many leaves before them are left out.
 fn page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
     let mut bytes = 0;
     let mut fits = |leaf: &Bytes| {
@@ -546,7 +555,7 @@ mod tests {
             (&[], 2, 0, false),
         ] {
             let mut listed = entries(names);
-            assert_eq!((cut(&mut listed, limit), listed.len()), (more, left), "{names:?}");
+            assert_eq!((truncate_listing(&mut listed, limit), listed.len()), (more, left), "{names:?}");
         }
     }
 

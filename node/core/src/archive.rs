@@ -19,31 +19,31 @@ use symbolon_store::AuditFault;
 use symbolon_wire::audit::{self, LEAF_BYTES_MAX};
 use symbolon_wire::framed::{read_framed, write_framed};
 
-/// Entries of one file: about two megabytes.
+/// The number of entries in one archive file, about two megabytes.
 const FILE_ENTRIES: u64 = 4_096;
 /// Shortest and longest pause between two searches for old entries.
-const LOOK_AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const SCAN_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 
-/// Why entries were not moved. None is lost: the database deletes them last.
+/// An error while archiving audit entries. No entry is lost, because they are deleted from the database last.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The folder or one of its files.
+    /// An I/O error on the archive directory or one of its files.
     #[error("{}: {reason}", path.display())]
     File {
-        /// Its path.
+        /// The path of the directory or file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: io::Error,
     },
     /// The file reads back differently than it was written.
     #[error("{}: entry {index} reads back as another one", path.display())]
     Changed {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The entry.
+        /// The index of the entry that differs.
         index: u64,
     },
-    /// The audit log.
+    /// The audit log failed.
     #[error(transparent)]
     Log(#[from] AuditFault),
     /// The state that says how far the log is anchored cannot be read.
@@ -51,15 +51,16 @@ pub enum ArchiveError {
     State(#[from] Fault),
 }
 
-/// The folder that entries move to, and when.
+/// The directory that old audit entries are moved to, and the age at which they are moved.
 #[derive(Debug, Clone)]
 pub struct Archive {
     folder: PathBuf,
+    /// How long entries stay in the database.
     keep: Duration,
 }
 
 impl Archive {
-    /// Creates the folder if it is missing.
+    /// Opens the archive, and creates its directory if it is missing.
     ///
     /// # Errors
     /// [`ArchiveError::File`].
@@ -79,7 +80,8 @@ impl Archive {
         })
     }
 
-    /// Moves the entries before `until`, in whole tiles of the tree, out of the database; returns the first that stays.
+    /// Moves the entries before `until` out of the database, in whole tiles of the tree. Returns the index of the first
+    /// entry that stays.
     async fn take(&self, audit: &NodeAudit, until: u64) -> Result<u64, ArchiveError> {
         let mut first = audit.kept_from();
         while first < until {
@@ -87,11 +89,11 @@ impl Archive {
             let mut leaves = Vec::new();
             while first + (leaves.len() as u64) < end {
                 let next = first + leaves.len() as u64;
-                let kept = audit.kept(next, end - next)?;
-                if kept.is_empty() {
+                let page = audit.kept(next, end - next)?;
+                if page.is_empty() {
                     return Err(AuditFault::Gap { index: next }.into());
                 }
-                leaves.extend(kept);
+                leaves.extend(page);
             }
             let hashes = audit.hashes(first, end - first)?;
             let archive = self.clone();
@@ -115,7 +117,7 @@ impl Archive {
         let end = first + hashes.len() as u64;
         let path = self.folder.join(format!("entries-{first:012}-{end:012}"));
         let part = path.with_extension("part");
-        let written = || {
+        let write_and_read_back = || {
             let mut options = OpenOptions::new();
             let file = options
                 .write(true)
@@ -130,39 +132,39 @@ impl Archive {
             out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
             read(&part)
         };
-        let back = written().map_err(|reason| self.failed(&part, reason))?;
-        let differs = |place: usize, hash: &Hash| back.get(place).is_none_or(|leaf| leaf_hash(leaf) != *hash);
-        let wrong = hashes.iter().enumerate().find(|(place, hash)| differs(*place, hash));
-        if let Some((place, _)) = wrong {
+        let read_back = write_and_read_back().map_err(|reason| self.failed(&part, reason))?;
+        let differs = |offset: usize, hash: &Hash| read_back.get(offset).is_none_or(|leaf| leaf_hash(leaf) != *hash);
+        let mismatch = hashes.iter().enumerate().find(|(offset, hash)| differs(*offset, hash));
+        if let Some((offset, _)) = mismatch {
             return Err(ArchiveError::Changed {
                 path: part,
-                index: first + place as u64,
+                index: first + offset as u64,
             });
         }
-        let named = fs::rename(&part, &path).and_then(|()| File::open(&self.folder)?.sync_all());
-        named.map_err(|reason| self.failed(&path, reason))
+        let renamed = fs::rename(&part, &path).and_then(|()| File::open(&self.folder)?.sync_all());
+        renamed.map_err(|reason| self.failed(&path, reason))
     }
 
-    /// Entries from `first` on that match `hashes`, as far as one file holds them unchanged.
+    /// Returns the entries from `first` on that match `hashes`, as far as a single file holds them unchanged.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
-        let found = self.file_of(first).and_then(|(path, begin)| Ok((read(&path)?, begin)));
-        let (leaves, begin) = match found {
-            Ok(found) => found,
+        let contents = self.file_containing(first).and_then(|(path, begin)| Ok((read(&path)?, begin)));
+        let (leaves, begin) = match contents {
+            Ok(contents) => contents,
             Err(reason) => {
                 tracing::debug!(%reason, first, "an archived entry cannot be had");
                 return Vec::new();
             }
         };
-        let place = usize::try_from(first - begin).unwrap_or(usize::MAX);
-        let asked = leaves.into_iter().skip(place).zip(hashes);
-        asked
+        let offset = usize::try_from(first - begin).unwrap_or(usize::MAX);
+        let candidates = leaves.into_iter().skip(offset).zip(hashes);
+        candidates
             .take_while(|(leaf, hash)| leaf_hash(leaf) == **hash)
             .map(|(leaf, _)| leaf)
             .collect()
     }
 
-    /// The file that holds an entry, and the index of the file's first entry.
-    fn file_of(&self, index: u64) -> io::Result<(PathBuf, u64)> {
+    /// Returns the file that holds an entry, and the index of the file's first entry.
+    fn file_containing(&self, index: u64) -> io::Result<(PathBuf, u64)> {
         for file in self.folder.read_dir()? {
             let path = file?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -191,9 +193,9 @@ fn read(path: &Path) -> io::Result<Vec<Bytes>> {
 /// Moves entries to the archive as they become old, for as long as the node runs.
 pub(crate) async fn work(member: Arc<Member>) {
     let Some(archive) = member.audit.archive() else { return };
-    let pause = (archive.keep / 4).clamp(LOOK_AGAIN.0, LOOK_AGAIN.1);
+    let pause = (archive.keep / 4).clamp(SCAN_INTERVAL_RANGE.0, SCAN_INTERVAL_RANGE.1);
     loop {
-        let moved = async { archive.take(&member.audit, old(&member, archive)?).await };
+        let moved = async { archive.take(&member.audit, archivable_until(&member, archive)?).await };
         match moved.await {
             Ok(kept_from) => tracing::debug!(kept_from, "old audit entries are in the archive"),
             Err(why) => tracing::error!(%why, "audit entries were not archived; they stay in the database"),
@@ -202,8 +204,8 @@ pub(crate) async fn work(member: Arc<Member>) {
     }
 }
 
-/// The end of the entries that are old enough and covered by an anchor, so that other nodes know of them.
-fn old(member: &Member, archive: &Archive) -> Result<u64, ArchiveError> {
+/// Returns the end of the entries that are old enough and covered by an anchor, so that other nodes know of them.
+fn archivable_until(member: &Member, archive: &Archive) -> Result<u64, ArchiveError> {
     let kept_from = member.audit.kept_from();
     let keep_ms = u64::try_from(archive.keep.as_millis()).unwrap_or(u64::MAX);
     let Some(before_ms) = member.shown.load().log_time_ms.checked_sub(keep_ms) else {

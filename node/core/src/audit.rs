@@ -1,4 +1,4 @@
-//! This node's audit log as the gate needs it, and its checkpoints.
+//! This node's audit log, in the form that the policy gate needs, and its checkpoints.
 
 use crate::archive::Archive;
 use crate::member::Boot;
@@ -18,7 +18,7 @@ use symbolon_wire::audit::origin;
 /// Records written without waiting for the disk are synced within this time; a power failure may lose them until then.
 const SYNC_WITHIN: Duration = Duration::from_millis(50);
 
-/// When a release may be sent.
+/// The durability that an audit record must reach before a fragment is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuditMode {
@@ -29,10 +29,10 @@ pub enum AuditMode {
     Buffered,
 }
 
-/// When appended leaves are synced.
+/// How soon appended leaves are synced to disk.
 #[derive(Clone, Copy)]
 pub(crate) enum Urgency {
-    /// At once.
+    /// Immediately.
     Now,
     /// Within a few milliseconds, together with another write if one comes.
     Soon,
@@ -42,17 +42,17 @@ pub(crate) enum Urgency {
 pub(crate) struct NodeAudit {
     log: symbolon_store::AuditLog,
     mode: AuditMode,
-    /// A sync is scheduled, which covers everything written until it begins.
-    sync_awaited: Arc<AtomicBool>,
+    /// Whether a sync is scheduled. It covers everything that is written before it begins.
+    sync_scheduled: Arc<AtomicBool>,
     archive: Option<Archive>,
     tasks: Tasks,
 }
 
 /// Entries of the log, as far as they are available.
 pub(crate) enum Entries {
-    /// As logged.
+    /// The entries as they were logged.
     Leaves(Vec<Bytes>),
-    /// Hashes of entries that only the archive has, and that are missing there now.
+    /// The hashes of entries that were archived, but are now missing from the archive.
     Archived(Vec<Bytes>),
 }
 
@@ -72,18 +72,18 @@ impl NodeAudit {
         Self {
             log,
             mode,
-            sync_awaited: Arc::default(),
+            sync_scheduled: Arc::default(),
             archive,
             tasks,
         }
     }
 
-    /// Where old entries go.
+    /// Returns the archive for old entries, if one is configured.
     pub(crate) fn archive(&self) -> Option<&Archive> {
         self.archive.as_ref()
     }
 
-    /// The number of durable leaves.
+    /// Returns the number of durable leaves.
     pub(crate) fn durable(&self) -> u64 {
         let size = self.log.size();
         #[cfg(feature = "sabotage")]
@@ -91,7 +91,8 @@ impl NodeAudit {
         size
     }
 
-    /// At most `limit` entries from `from` on; fewer if they are large, or spread over archive files and the database.
+    /// Returns at most `limit` entries, starting at `from`. Returns fewer if they are large, or spread over archive
+    /// files and the database.
     pub(crate) fn entries(&self, from: u64, limit: u64) -> Result<Entries, AuditFault> {
         match self.kept(from, limit) {
             Err(AuditFault::Forgotten { kept_from }) => {
@@ -108,7 +109,7 @@ impl NodeAudit {
         }
     }
 
-    /// The same for entries that are in the database.
+    /// Returns at most `limit` entries, starting at `from`, from the database only.
     pub(crate) fn kept(&self, from: u64, limit: u64) -> Result<Vec<Bytes>, AuditFault> {
         #[cfg(feature = "sabotage")]
         let limit = limit.min(self.durable().saturating_sub(from));
@@ -116,23 +117,23 @@ impl NodeAudit {
         Ok(leaves.into_iter().map(Bytes::from).collect())
     }
 
-    /// The first entry that is in the database.
+    /// Returns the index of the first entry that is still in the database.
     pub(crate) fn kept_from(&self) -> u64 {
         self.log.kept_from()
     }
 
-    /// Hashes of entries, in whole tiles.
+    /// Returns the hashes of at most `limit` entries, starting at `from`, from full tiles only.
     pub(crate) fn hashes(&self, from: u64, limit: u64) -> Result<Vec<Hash>, AuditFault> {
         self.log.hashes(from, count(limit))
     }
 
-    /// Deletes the entries before `until` from the database; returns the first that stays.
+    /// Deletes the entries before `until` from the database. Returns the index of the first entry that stays.
     pub(crate) async fn forget(&self, until: u64) -> Result<u64, AuditFault> {
         self.log.forget(until).await
     }
 
-    /// A checkpoint over all durable leaves, signed by this boot and stored: after a restart the log must still match
-    /// it.
+    /// Returns a checkpoint over all durable leaves, signed by this boot. It is stored, because the log must still
+    /// match it after a restart.
     pub(crate) async fn checkpoint(&self, boot: &Boot) -> Result<Bytes, CheckpointError> {
         let size = self.durable();
         if let Some(saved) = self.log.checkpoint()?
@@ -153,21 +154,21 @@ impl NodeAudit {
         Ok(note)
     }
 
-    /// A checkpoint over the first `size` leaves, signed by this boot; not stored.
-    pub(crate) fn note_at(&self, boot: &Boot, size: u64) -> Result<(Bytes, TreeHead), CheckpointError> {
+    /// Signs a checkpoint over the first `size` leaves with this boot's key, without storing it.
+    pub(crate) fn sign_checkpoint_at(&self, boot: &Boot, size: u64) -> Result<(Bytes, TreeHead), CheckpointError> {
         let root = self.log.root(size)?;
         Ok((note(boot, size, root)?, TreeHead { size, root }))
     }
 
-    /// A checkpoint over an earlier tree, which the checkpoint shown with it extends.
-    pub(crate) fn start_at(&self, boot: &Boot, size: u64) -> Result<Bytes, CheckpointError> {
+    /// Signs a checkpoint over an earlier tree of `size` leaves, as the starting point of a consistency proof.
+    pub(crate) fn sign_earlier_checkpoint(&self, boot: &Boot, size: u64) -> Result<Bytes, CheckpointError> {
         let root = self.log.root(size)?;
         #[cfg(feature = "sabotage")]
         let root = crate::sabotage::earlier_root(root);
         note(boot, size, root)
     }
 
-    /// Whether the log begins with this tree.
+    /// Returns whether the tree `head` is a prefix of this log.
     pub(crate) fn has(&self, head: TreeHead) -> Result<bool, AuditFault> {
         #[cfg(feature = "sabotage")]
         if crate::sabotage::cuts_audit() {
@@ -176,12 +177,12 @@ impl NodeAudit {
         Ok(head.size <= self.durable() && self.log.root(head.size)? == head.root)
     }
 
-    /// Proof that the tree of `new` leaves extends that of `old`.
+    /// Returns the proof that the tree of `new` leaves extends the tree of `old` leaves.
     pub(crate) fn consistency(&self, old: u64, new: u64) -> Result<Vec<Bytes>, AuditFault> {
         Ok(hashes(&self.log.consistency(old, new)?))
     }
 
-    /// Proof that leaf `index` is in the tree of `size` leaves.
+    /// Returns the proof that leaf `index` is in the tree of `size` leaves.
     pub(crate) fn inclusion(&self, index: u64, size: u64) -> Result<Vec<Bytes>, AuditFault> {
         Ok(hashes(&self.log.inclusion(index, size)?))
     }
@@ -217,37 +218,39 @@ impl NodeAudit {
 
     /// Schedules one sync for everything written until it begins.
     fn sync_soon(&self) {
-        if self.sync_awaited.swap(true, Ordering::AcqRel) {
+        if self.sync_scheduled.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (log, awaited) = (self.log.clone(), Arc::clone(&self.sync_awaited));
+        let (log, scheduled) = (self.log.clone(), Arc::clone(&self.sync_scheduled));
         self.tasks.spawn(async move {
             tokio::time::sleep(SYNC_WITHIN).await;
             // Before the sync: records written from here on need another one.
-            awaited.store(false, Ordering::Release);
+            scheduled.store(false, Ordering::Release);
             if let Err(fault) = log.sync().await {
                 tracing::error!(%fault, "the audit log takes no more records");
             }
         });
     }
 
-    /// Stores a note with t cosignatures.
+    /// Stores a checkpoint note that has t cosignatures.
     pub(crate) async fn save_cosigned(&self, head: TreeHead, note: Bytes) -> Result<(), AuditFault> {
         let TreeHead { size, root } = head;
         self.log.save_cosigned(&SavedCheckpoint { size, root, note }).await
     }
 
-    /// The newest note with t cosignatures.
+    /// Returns the newest checkpoint that has t cosignatures.
     pub(crate) fn cosigned(&self) -> Result<Option<SavedCheckpoint>, AuditFault> {
         self.log.cosigned()
     }
 }
 
+/// Signs a checkpoint note for this size and root with the boot's checkpoint key.
 fn note(boot: &Boot, size: u64, root: Hash) -> Result<Bytes, CheckpointError> {
     let name = origin(boot.signer.cluster, boot.signer.node);
     Ok(Checkpoint::new(&name, size, root)?.sign(&boot.checkpoint).into())
 }
 
+/// Converts a limit to `usize`, saturating.
 fn count(limit: u64) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }

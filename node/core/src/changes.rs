@@ -1,8 +1,9 @@
-//! The latest changes: a ring in memory, bounded in bytes, that every node fills alike from the log. It restarts empty
-//! with each boot and each snapshot taken over, and watches learn that: no change is skipped silently.
+//! The most recent changes to secrets: a ring buffer in memory, bounded in bytes, that every node fills identically
+//! from the log. It is emptied at each boot and each installed snapshot. Watches are notified of that, so no change is
+//! skipped silently.
 
 use crate::member::lock;
-use crate::watchers::Bells;
+use crate::watchers::WatchNotifiers;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use symbolon_wire::Message;
@@ -17,10 +18,10 @@ const RING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// allocator's overhead.
 const CHANGE_BYTES: usize = 160;
 
-/// The remembered changes, and the watches that wait for more.
+/// The recent changes to secrets, and the watches that wait for more.
 pub(crate) struct Changes {
     ring: Mutex<Ring>,
-    bells: Bells,
+    notifiers: WatchNotifiers,
     /// Signals that the ring has restarted.
     restarts: watch::Sender<()>,
 }
@@ -29,13 +30,13 @@ impl Default for Changes {
     fn default() -> Self {
         Self {
             ring: Mutex::new(Ring::new(RING_BYTES_MAX)),
-            bells: Bells::default(),
+            notifiers: WatchNotifiers::default(),
             restarts: watch::Sender::new(()),
         }
     }
 }
 
-/// The position lies before the first change that is remembered.
+/// The error for a watch position that is older than the first remembered change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooFarBehind {
     /// All changes after this log index are remembered.
@@ -45,17 +46,17 @@ pub(crate) struct TooFarBehind {
 /// One page of changes.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Page {
-    /// Ascending by log index.
+    /// The changes, in ascending order of log index.
     pub(crate) changes: Vec<Arc<v1::Change>>,
     /// The page is complete up to this log index.
     pub(crate) upto: u64,
-    /// Whether the page was cut: there may be more changes after that index.
+    /// Whether the page was truncated, so that there may be more changes after `upto`.
     pub(crate) cut: bool,
 }
 
 impl Changes {
-    /// Stores what a batch changed; returns what to pass to [`Self::tell`] once the state is published.
-    pub(crate) fn keep(&self, changed: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
+    /// Stores the changes of a batch. Pass the result to [`Self::notify`] once the state is published.
+    pub(crate) fn store_batch(&self, changed: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
         let changed: Vec<Arc<v1::Change>> = changed.map(Arc::new).collect();
         if !changed.is_empty() {
             let mut ring = lock(&self.ring);
@@ -64,42 +65,45 @@ impl Changes {
         changed
     }
 
-    /// Wakes the watches that wait for one of these.
-    pub(crate) fn tell(&self, changed: Vec<Arc<v1::Change>>) {
-        changed.iter().for_each(|change| self.bells.ring(&change.path));
+    /// Wakes the watches that wait for any of these changes.
+    pub(crate) fn notify(&self, changed: Vec<Arc<v1::Change>>) {
+        changed.iter().for_each(|change| self.notifiers.ring(&change.path));
     }
 
-    /// Forgets all changes: those that led to `index` are not known.
+    /// Forgets all changes, because the changes that led to the state at `index` are unknown.
     pub(crate) fn restart(&self, index: u64) {
         lock(&self.ring).restart(index);
     }
 
-    /// Signals when a snapshot has replaced the state and is published; the changes that led to it are not known.
+    /// Returns a receiver that signals when a snapshot has replaced the state and is published. The changes that led to
+    /// that state are unknown.
     pub(crate) fn restarts(&self) -> watch::Receiver<()> {
         self.restarts.subscribe()
     }
 
-    /// Wakes all watches: a snapshot has replaced the state.
-    pub(crate) fn tell_all(&self) {
+    /// Wakes all watches, because a snapshot has replaced the state.
+    pub(crate) fn notify_all(&self) {
         self.restarts.send_replace(());
-        self.bells.ring_all();
+        self.notifiers.wake_all();
     }
 
-    /// The bells that wake waiting watches.
-    pub(crate) fn bells(&self) -> &Bells {
-        &self.bells
+    /// Returns the notifiers that wake waiting watches.
+    pub(crate) fn notifiers(&self) -> &WatchNotifiers {
+        &self.notifiers
     }
 
-    /// What changed at `target` after log index `after`, up to `upto`, as far as it fits one answer.
+    /// Returns the changes at `target` after log index `after` and up to `upto`, as many as fit in one response.
     pub(crate) fn page(&self, target: &Target, after: u64, upto: u64) -> Result<Page, TooFarBehind> {
         lock(&self.ring).page(target, after, upto)
     }
 }
 
+/// A queue of changes that drops the oldest ones when it exceeds `bytes_max`.
 struct Ring {
     changes: VecDeque<Arc<v1::Change>>,
     bytes: usize,
     bytes_max: usize,
+    /// All changes after this log index are in the queue.
     floor: u64,
 }
 
@@ -161,6 +165,7 @@ impl Ring {
     }
 }
 
+/// Estimates the memory that a change occupies in the ring.
 fn bytes(change: &v1::Change) -> usize {
     CHANGE_BYTES + change.path.capacity() + 8 * (change.versions.capacity() + change.destroyed.capacity())
 }
@@ -200,7 +205,7 @@ mod tests {
         restarts.mark_unchanged();
         assert!(!restarts.has_changed().unwrap());
         changes.restart(7);
-        changes.tell_all();
+        changes.notify_all();
         assert!(restarts.has_changed().unwrap());
     }
 
@@ -233,9 +238,9 @@ mod tests {
 
     #[test]
     fn the_ring_is_bounded_and_tells_of_a_position_that_it_does_not_reach_back_to() {
-        let one = bytes(&change(1, "prod/key"));
-        let ring = ring(3 * one, 1..=10);
-        assert_eq!((ring.changes.len(), ring.bytes), (3, 3 * one));
+        let change_bytes = bytes(&change(1, "prod/key"));
+        let ring = ring(3 * change_bytes, 1..=10);
+        assert_eq!((ring.changes.len(), ring.bytes), (3, 3 * change_bytes));
         assert_eq!(indices(&ring.page(&all(), 7, 10).unwrap()), [8, 9, 10]);
         assert_eq!(ring.page(&all(), 6, 10), Err(TooFarBehind { floor: 7 }));
     }

@@ -1,4 +1,4 @@
-//! The nodes' clock readings, from which log time comes (docs/contributing/design/log-time.md).
+//! The nodes' clock readings, from which log time is derived (docs/contributing/design/log-time.md).
 
 use crate::feature_level;
 use crate::gossip::broadcast;
@@ -14,23 +14,23 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// A clock reading a second.
+/// The interval between two clock readings.
 const TICK_EVERY: Duration = Duration::from_secs(1);
 
-/// Signs a clock reading a second; the leader logs them together.
+/// Signs a clock reading every second. The leader logs the readings of all nodes together.
 pub(crate) async fn work(member: Arc<Member>) {
-    let mut every = tokio::time::interval(TICK_EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let mut apart = false;
+    let mut interval = tokio::time::interval(TICK_EVERY);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut was_skewed = false;
     loop {
-        every.tick().await;
+        interval.tick().await;
         if member.standing().refusal().is_some() {
             continue;
         }
         let (signer, time_ms) = (&member.boot.signer, member.host.wall_ms());
         let far = member.clock_apart();
-        if apart != far.is_some() {
-            apart = far.is_some();
+        if was_skewed != far.is_some() {
+            was_skewed = far.is_some();
             match far {
                 Some(far) => tracing::error!("this node's clock {far}: it releases nothing until it is set (SY0510)"),
                 None => tracing::warn!("this node's clock agrees with the others again"),
@@ -49,8 +49,8 @@ pub(crate) async fn work(member: Arc<Member>) {
             signature: Bytes::copy_from_slice(&signature),
         };
         lock(&member.readings).take(tick.clone(), member.host.boot_ms());
-        let leads = member.leads();
-        if leads {
+        let is_leader = member.leads();
+        if is_leader {
             let ticks = lock(&member.readings).together(member.host.boot_ms());
             let payload = v1::Ticks { ticks }.encode_to_vec().into();
             if let Err(refused) = submit::propose_here(&member, Kind::Ticks.number(), payload).await {
@@ -69,8 +69,8 @@ pub(crate) async fn work(member: Arc<Member>) {
     }
 }
 
-/// Whether a clock reading is signed by the node that sent it. The leader logs all readings in one entry, so a wrong or
-/// large one would keep the others out.
+/// Returns whether a clock reading is signed by the node that sent it. The leader logs all readings in one entry, so an
+/// invalid or oversized reading would keep the others out.
 pub(crate) fn is_reading_of(member: &Member, from: u16, tick: &v1::Tick) -> bool {
     let signer = Signer {
         cluster: member.roster.cluster,

@@ -1,5 +1,5 @@
-//! Second processes with another node's keys, such as a cloned machine. This node refuses them while the first one answers,
-//! and reports them: somebody has copied a disk and a token.
+//! Duplicate processes that use another node's keys, such as a cloned machine. This node rejects them while the first
+//! process answers, and reports them, because somebody has copied a disk and an HSM token.
 
 use crate::member::{Member, lock};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,26 +8,26 @@ use std::time::Duration;
 use symbolon_wire::v1;
 
 /// How long the first process may take to answer. The second one waits for this node's answer for a second.
-const ANSWER: Duration = Duration::from_millis(600);
-/// How long a refused process is reported, ms.
-const SEEN_MS: u64 = 60 * 60 * 1000;
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long a rejected duplicate is reported in status, in milliseconds.
+const REPORTED_FOR_MS: u64 = 60 * 60 * 1000;
 
-/// When a second process of each node was refused last, on the boot-time clock.
+/// The time, on the boot-time clock, at which a duplicate process of each node was last rejected.
 #[derive(Debug, Default)]
-pub(crate) struct Copies(Mutex<BTreeMap<u16, u64>>);
+pub(crate) struct DuplicateProcesses(Mutex<BTreeMap<u16, u64>>);
 
-impl Copies {
-    /// Nodes of which a second process was refused lately.
+impl DuplicateProcesses {
+    /// Returns the nodes for which a duplicate process was rejected recently.
     pub(crate) fn seen(&self, now_ms: u64) -> BTreeSet<u16> {
         let mut seen = lock(&self.0);
-        seen.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < SEEN_MS);
+        seen.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REPORTED_FOR_MS);
         seen.keys().copied().collect()
     }
 }
 
-/// Whether boot `asker` of `node` is a second process: the boot that the cluster has logged still answers. Of two that start at
-/// once neither is logged, and the newer one counts.
-pub(crate) async fn is_one(member: &Member, node: u16, asker: &v1::BootKeys) -> bool {
+/// Returns whether boot `asker` of `node` is a duplicate process, which is the case if the boot that the cluster has
+/// logged still answers. If two processes start concurrently, neither is logged, and the newer one wins.
+pub(crate) async fn is_duplicate(member: &Member, node: u16, asker: &v1::BootKeys) -> bool {
     let logged = member.shown.load().boots.get(&node).cloned();
     let Some(logged) = logged.filter(|logged| logged.signing_key.spki() != asker.signing_key.as_ref()) else {
         return false;
@@ -36,14 +36,14 @@ pub(crate) async fn is_one(member: &Member, node: u16, asker: &v1::BootKeys) -> 
     if symbolon_sabotage::Bug::CopyAnswered.on() {
         return false;
     }
-    let asking = member.peers.answers(node, &logged.tls_key);
-    let answers = tokio::time::timeout(ANSWER, asking).await.unwrap_or(false);
-    if answers {
+    let probe = member.peers.answers(node, &logged.tls_key);
+    let original_answers = tokio::time::timeout(ANSWER_TIMEOUT, probe).await.unwrap_or(false);
+    if original_answers {
         lock(&member.copies.0).insert(node, member.host.boot_ms());
         tracing::error!(
             node,
             "a second process with a node's keys is refused, because the first one answers: find out who copied them"
         );
     }
-    answers
+    original_answers
 }

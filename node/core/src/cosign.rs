@@ -1,7 +1,8 @@
-//! How nodes follow each other's audit logs (docs/specs/audit.md): this node cosigns the others' checkpoints, collects
-//! cosignatures for its own, and anchors size and root of its log in the replicated log, where every node sees them.
+//! Witnessing of audit logs (docs/specs/audit.md): this node cosigns the other nodes' checkpoints, collects
+//! cosignatures for its own, and anchors the size and root of its log in the replicated log, where every node sees
+//! them.
 //!
-//! While no node decides anything, nothing is written and no node is asked.
+//! While no node makes a decision, nothing is written and no node is contacted.
 
 use crate::audit::{CheckpointError, NodeAudit};
 use crate::machine::ViewAdapter;
@@ -32,38 +33,44 @@ use tokio::task::JoinSet;
 
 /// A log that has grown is cosigned and anchored this often. With the time that both take, every decision is under an
 /// anchor within 10 s.
-const EVERY: Duration = Duration::from_secs(5);
+const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// If a client waits for a proof, the next round begins earlier, but never sooner than this after the last.
-const PAUSE: Duration = Duration::from_millis(500);
+const ROUND_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// How long another node may take to answer.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Local records: the newest note of each log that this node cosigned, and the two contradicting notes of a forked one.
+/// The kind of the local record that holds, for each audit log, the newest note that this node cosigned.
 const COSIGNED: u8 = 0x08;
+/// The kind of the local records that hold the two contradicting notes of a forked audit log.
 const FORKED: u8 = 0x09;
 
-/// What this node knows of audit logs, the others' and its own.
+/// This node's state as a witness of the other nodes' audit logs, and the status of its own log.
 pub(crate) struct AuditWitnessState {
     witness: tokio::sync::Mutex<Witness>,
+    /// The nodes that signed two histories of their audit logs.
     forked: RwLock<BTreeSet<u16>>,
+    /// The evidence that contradicts this node's own log, if there is any.
     fault: Mutex<Option<String>>,
+    /// The reason why this node's own log does not verify, if it does not.
     defect: Mutex<Option<String>>,
+    /// The number of leaves of this node's log that t other nodes have cosigned.
     cosigned: AtomicU64,
-    hurry: Notify,
+    /// Starts the next round early.
+    expedite: Notify,
 }
 
-/// How far a log is anchored.
+/// The newest checkpoint of an audit log that is recorded in the replicated log.
 #[derive(Debug, Clone)]
 pub(crate) struct Anchor {
-    /// Size and root.
+    /// The size and root of the anchored tree.
     pub(crate) head: TreeHead,
     /// The checkpoint note.
     pub(crate) note: Bytes,
-    /// Its index in the replicated log.
+    /// The index of the anchor in the replicated log.
     pub(crate) log_index: u64,
 }
 
-/// Why a round could not be finished.
+/// An error that ended a round of cosigning and anchoring.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoundError {
     #[error(transparent)]
@@ -79,7 +86,7 @@ pub(crate) enum RoundError {
 }
 
 impl AuditWitnessState {
-    /// Loads what the node has stored.
+    /// Loads the witness state from the store.
     pub(crate) fn open(store: &Store, roster: &Roster, audit: &NodeAudit) -> Result<Self, StartError> {
         let local = store.local();
         let (mut notes, mut forked) = (Vec::new(), Vec::new());
@@ -105,36 +112,36 @@ impl AuditWitnessState {
             fault: Mutex::new(None),
             defect: Mutex::new(None),
             cosigned: AtomicU64::new(audit.cosigned()?.map_or(0, |saved| saved.size)),
-            hurry: Notify::new(),
+            expedite: Notify::new(),
         })
     }
 
-    /// Leaves of this node's log that t others have cosigned.
+    /// Returns the number of leaves of this node's log that t other nodes have cosigned.
     pub(crate) fn cosigned(&self) -> u64 {
         self.cosigned.load(Ordering::Relaxed)
     }
 
-    /// What contradicts this node's own log, if anything does.
+    /// Returns a description of the evidence that contradicts this node's own log, if there is any.
     pub(crate) fn fault(&self) -> Option<String> {
         lock(&self.fault).clone()
     }
 
-    /// Notes that this node's own log does not verify.
-    pub(crate) fn defective(&self, what: String) {
-        *lock(&self.defect) = Some(what);
+    /// Records that this node's own log does not verify.
+    pub(crate) fn set_defect(&self, reason: String) {
+        *lock(&self.defect) = Some(reason);
     }
 
-    /// The contradiction, or else the defect.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    /// Returns the problem of this node's own log, for status: the contradiction if there is one, or else the defect.
+    pub(crate) fn problem(&self) -> Option<String> {
         self.fault().or_else(|| lock(&self.defect).clone())
     }
 
-    /// Nodes whose logs are forked.
+    /// Returns the nodes whose audit logs are forked.
     pub(crate) fn forked(&self) -> BTreeSet<u16> {
         self.forked.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the log of `node` is forked.
+    /// Returns whether the audit log of `node` is forked.
     pub(crate) fn is_forked(&self, node: u16) -> bool {
         self.forked
             .read()
@@ -143,10 +150,11 @@ impl AuditWitnessState {
     }
 
     /// Starts the next round early, because a client waits for a proof.
-    pub(crate) fn hurry(&self) {
-        self.hurry.notify_one();
+    pub(crate) fn expedite(&self) {
+        self.expedite.notify_one();
     }
 
+    /// Records the first contradiction of this node's own log, after which the node signs no more checkpoints.
     fn contradicted(&self, what: String) {
         let mut fault = lock(&self.fault);
         if fault.is_none() {
@@ -168,7 +176,7 @@ fn key(kind: u8, log: u16, which: u8) -> Vec<u8> {
     key
 }
 
-/// The witness's memory: local records, written durably.
+/// The witness's persistent memory, stored as local records that are written durably.
 struct CosignMemory(Local);
 
 impl CosignMemory {
@@ -194,7 +202,7 @@ impl Memory for CosignMemory {
     }
 }
 
-/// How far the log of `node` is anchored, as this node has applied it.
+/// Returns the newest anchor of the audit log of `node` that this node has applied.
 pub(crate) fn anchored(member: &Member, node: u16) -> Result<Option<Anchor>, Fault> {
     let reader = member.store.reader();
     let Some(record) = query::audit_anchor(&ViewAdapter::new(&reader), node)? else {
@@ -210,7 +218,7 @@ pub(crate) fn anchored(member: &Member, node: u16) -> Result<Option<Anchor>, Fau
     }))
 }
 
-/// Answers an offer from node `from`, whose connection proves its identity.
+/// Answers a cosigning request from node `from`, whose connection proves its identity.
 pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) -> Result<v1::Cosigned, v1::Error> {
     if let Some(code) = member.standing().refusal() {
         return Err(error(
@@ -229,15 +237,15 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
         time_s: member.host.wall_ms() / 1000,
     };
     let memory = CosignMemory(member.local.clone());
-    let mut witness = member.following.witness.lock().await;
-    let answered = witness
+    let mut witness = member.audit_witness.witness.lock().await;
+    let result = witness
         .offered(from, &key, offer, cosigner, &memory, member.provider.as_ref())
         .await;
     // A fork counts even if its evidence could not be stored.
-    let caught = witness.forked().any(|log| log == from) && !member.following.is_forked(from);
+    let is_new_fork = witness.forked().any(|log| log == from) && !member.audit_witness.is_forked(from);
     drop(witness);
-    if caught {
-        if let Ok(Answer::Forked { first, second }) = &answered {
+    if is_new_fork {
+        if let Ok(Answer::Forked { first, second }) = &result {
             tracing::error!(
                 node = from,
                 first = %String::from_utf8_lossy(first),
@@ -251,7 +259,7 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
         boot_counter: member.boot.signer.boot_counter,
         ..v1::Cosigned::default()
     };
-    match answered {
+    match result {
         Ok(Answer::Cosigned(line)) => reply.signature = line.into(),
         Ok(Answer::Known(note)) => reply.known = note,
         Ok(Answer::Forked { .. }) | Err(Refused::Forked) => {
@@ -271,75 +279,76 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     Ok(reply)
 }
 
-/// The audit log of `node` is forked: excludes that node, as for two heads at one index.
+/// Excludes `node` because its audit log is forked, as for two heads at one index.
 pub(crate) async fn forked(member: &Member, node: u16) {
     if node == member.node {
-        let what = "this node's keys signed two histories of it; another node may run with this node's keys";
-        member.following.contradicted(what.to_owned());
+        let reason = "this node's keys signed two histories of it; another node may run with this node's keys";
+        member.audit_witness.contradicted(reason.to_owned());
         return;
     }
-    let new = member
-        .following
+    let is_new = member
+        .audit_witness
         .forked
         .write()
         .unwrap_or_else(PoisonError::into_inner)
         .insert(node);
-    if new {
+    if is_new {
         tracing::error!(node, "the audit log of a node is forked; excluded");
     }
     member.peers.exclude(node).await;
 }
 
-/// Has this node's log cosigned and anchored whenever it has grown.
+/// Gets this node's log cosigned and anchored whenever it has grown.
 pub(crate) async fn collect(member: Arc<Member>) {
-    for node in member.following.forked() {
+    for node in member.audit_witness.forked() {
         forked(&member, node).await;
     }
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut interval = tokio::time::interval(ROUND_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            _ = every.tick() => {}
-            () = member.following.hurry.notified() => {}
+            _ = interval.tick() => {}
+            () = member.audit_witness.expedite.notified() => {}
         }
         // Until this boot's keys are logged, no node could check its signatures.
-        if member.standing().refusal().is_some() || !member.is_announced() || member.following.fault().is_some() {
+        if member.standing().refusal().is_some() || !member.is_announced() || member.audit_witness.fault().is_some() {
             continue;
         }
         if let Err(failed) = round(&member).await {
             tracing::warn!(%failed, "the audit log was not cosigned and anchored this time");
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(ROUND_PAUSE_MIN).await;
     }
 }
 
+/// Runs one round: collects cosignatures for the current checkpoint, and then anchors it.
 async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
     let size = member.audit.durable();
     let anchor = compare_anchor(member)?;
-    if member.following.fault().is_some() {
+    if member.audit_witness.fault().is_some() {
         return Ok(());
     }
     let anchored_size = anchor.as_ref().map_or(0, |anchor| anchor.head.size);
-    let anchors_count = member.shown.load().feature_level >= levels::AUDIT_ANCHORS;
-    let cosigned = member.following.cosigned() >= size;
-    if size == 0 || (cosigned && (anchored_size >= size || !anchors_count)) {
+    let anchors_enabled = member.shown.load().feature_level >= levels::AUDIT_ANCHORS;
+    let cosigned = member.audit_witness.cosigned() >= size;
+    if size == 0 || (cosigned && (anchored_size >= size || !anchors_enabled)) {
         return Ok(());
     }
     // Stored first: after a restart the log must still match what it showed to others.
     member.audit.checkpoint(&member.boot).await?;
-    let (note, head) = member.audit.note_at(&member.boot, size)?;
+    let (note, head) = member.audit.sign_checkpoint_at(&member.boot, size)?;
     if !cosigned {
         cosign(member, &note, head).await?;
     }
-    if member.following.fault().is_none() && anchors_count && head.size > anchored_size {
+    if member.audit_witness.fault().is_none() && anchors_enabled && head.size > anchored_size {
         propose(member, note, head, anchor.map(|anchor| anchor.head)).await?;
     }
     Ok(())
 }
 
-/// Compares this node's log with its newest anchor. Must run before anything of the log is signed: after its disk was
-/// restored a node has another log, and a checkpoint over that one would contradict the anchor.
+/// Compares this node's log with its newest anchor. This must run before any checkpoint is signed: a node whose disk
+/// was restored has a different log, and a checkpoint over that log would contradict the anchor.
 pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundError> {
     let anchor = anchored(member, member.node)?;
     if let Some(anchor) = &anchor
@@ -352,17 +361,17 @@ pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundErr
 }
 
 fn contradicted_by(member: &Member, who: &str, head: TreeHead, size: u64) {
-    let what = if head.size > size {
+    let reason = if head.size > size {
         format!("{who} over {} entries; this log has {size}", head.size)
     } else {
         format!("{who} over {} entries that are not those of this log", head.size)
     };
-    member.following.contradicted(what);
+    member.audit_witness.contradicted(reason);
 }
 
-/// Offers the checkpoint to all other nodes; stores it once t have cosigned.
+/// Offers the checkpoint to all other nodes, and stores it once t have cosigned.
 async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<(), RoundError> {
-    let mut asking = JoinSet::new();
+    let mut offers = JoinSet::new();
     for node in member
         .peers
         .nodes()
@@ -370,14 +379,14 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
         .filter(|node| !member.is_excluded(*node))
     {
         let (member, note) = (Arc::clone(member), note.clone());
-        asking.spawn(async move { (node, offer(&member, node, &note, head).await) });
+        offers.spawn(async move { (node, offer(&member, node, &note, head).await) });
     }
     let text = String::from_utf8_lossy(note).into_owned();
     let mut collecting = Collecting::new(member.roster.cluster, text);
-    while let Some(joined) = asking.join_next().await {
-        let Ok((node, answered)) = joined else { continue };
-        let (key, line) = match answered {
-            Ok(Some(answered)) => answered,
+    while let Some(joined) = offers.join_next().await {
+        let Ok((node, cosignature)) = joined else { continue };
+        let (key, line) = match cosignature {
+            Ok(Some(cosignature)) => cosignature,
             Ok(None) => continue,
             Err(failed) => {
                 tracing::warn!(node, %failed, "a checkpoint was not offered");
@@ -391,14 +400,15 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
     if collecting.count() >= usize::from(member.roster.threshold) {
         let note = collecting.note().to_owned();
         member.audit.save_cosigned(head, note.into()).await?;
-        member.following.cosigned.store(head.size, Ordering::Relaxed);
+        member.audit_witness.cosigned.store(head.size, Ordering::Relaxed);
     } else {
         tracing::debug!(size = head.size, by = collecting.count(), "too few have cosigned");
     }
     Ok(())
 }
 
-/// Asks one node what it remembers of this log, then proves to it that the log extends that.
+/// Asks one node for the checkpoint that it remembers of this log, then proves to it that the log extends that
+/// checkpoint. Returns the node's key and cosignature line, if it cosigned.
 async fn offer(
     member: &Arc<Member>,
     node: u16,
@@ -406,16 +416,16 @@ async fn offer(
     head: TreeHead,
 ) -> Result<Option<(Ed25519VerifyingKey, String)>, RoundError> {
     let boot_counter = member.boot.signer.boot_counter;
-    let asked = v1::Cosign {
+    let query = v1::Cosign {
         boot_counter,
         ..v1::Cosign::default()
     };
-    let Some(remembered) = ask(member, node, asked).await else {
+    let Some(remembered) = ask(member, node, query).await else {
         return Ok(None);
     };
     let (mut start, mut consistency) = (Bytes::new(), Vec::new());
     if !remembered.known.is_empty() {
-        let Some(known) = own_note(member, &remembered.known)? else {
+        let Some(known) = verify_own_checkpoint(member, &remembered.known)? else {
             tracing::warn!(
                 node,
                 "a node remembers a checkpoint of this log that this node has not signed"
@@ -430,16 +440,16 @@ async fn offer(
             // The log has grown meanwhile, in another round.
             return Ok(None);
         }
-        start = member.audit.start_at(&member.boot, known.size)?;
+        start = member.audit.sign_earlier_checkpoint(&member.boot, known.size)?;
         consistency = member.audit.consistency(known.size, head.size)?;
     }
-    let offered = v1::Cosign {
+    let request = v1::Cosign {
         boot_counter,
         checkpoint: note.clone(),
         start,
         consistency,
     };
-    let Some(answered) = ask(member, node, offered).await else {
+    let Some(reply) = ask(member, node, request).await else {
         return Ok(None);
     };
     // Only a logged boot counts: anyone who verifies the proof needs its statement.
@@ -447,18 +457,18 @@ async fn offer(
     let applied = shown
         .boots
         .get(&node)
-        .filter(|boot| boot.counter == answered.boot_counter);
+        .filter(|boot| boot.counter == reply.boot_counter);
     let key = applied.and_then(|boot| boot.checkpoint_key.clone());
-    let line = String::from_utf8(answered.signature.to_vec()).unwrap_or_default();
+    let line = String::from_utf8(reply.signature.to_vec()).unwrap_or_default();
     Ok(key.filter(|_| !line.is_empty()).map(|key| (key, line)))
 }
 
 async fn ask(member: &Member, node: u16, offer: v1::Cosign) -> Option<v1::Cosigned> {
-    let answered = member
+    let response = member
         .peers
         .ask(node, peer_request::Kind::Cosign(offer), OFFER_TIMEOUT)
         .await;
-    match answered {
+    match response {
         Ok(peer_response::Result::Cosigned(cosigned)) => Some(cosigned),
         Ok(peer_response::Result::Error(refused)) => {
             tracing::warn!(node, why = refused.message, "a node does not cosign");
@@ -469,8 +479,8 @@ async fn ask(member: &Member, node: u16, offer: v1::Cosign) -> Option<v1::Cosign
     }
 }
 
-/// Size and root in a note, if one of this node's boots signed it.
-fn own_note(member: &Member, note: &[u8]) -> Result<Option<TreeHead>, RoundError> {
+/// Returns the size and root in a checkpoint note, if one of this node's boots signed it.
+fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead>, RoundError> {
     let origin = audit::origin(member.roster.cluster, member.node);
     let mut keys = vec![member.boot.checkpoint.verifying_key()];
     let reader = member.store.reader();
@@ -478,11 +488,11 @@ fn own_note(member: &Member, note: &[u8]) -> Result<Option<TreeHead>, RoundError
         let key = <[u8; 32]>::try_from(statement.checkpoint_key.as_ref()).ok();
         keys.extend(key.and_then(|key| Ed25519VerifyingKey::from_bytes(&key).ok()));
     }
-    let found = keys
+    let verified = keys
         .iter()
         .rev()
         .find_map(|key| Checkpoint::verify(note, &origin, key, member.provider.as_ref()).ok());
-    Ok(found.map(|checkpoint| checkpoint.head()))
+    Ok(verified.map(|checkpoint| checkpoint.head()))
 }
 
 /// Proposes the checkpoint as an anchor in the replicated log.
@@ -494,7 +504,7 @@ async fn propose(
 ) -> Result<(), RoundError> {
     let (start, consistency) = match last {
         Some(last) => (
-            member.audit.start_at(&member.boot, last.size)?,
+            member.audit.sign_earlier_checkpoint(&member.boot, last.size)?,
             member.audit.consistency(last.size, head.size)?,
         ),
         None => (Bytes::new(), Vec::new()),

@@ -1,4 +1,4 @@
-//! Evidence from the nodes: their boot statements as they are seen, and the signatures of t other nodes, without which
+//! Signed evidence from the nodes: the boot statements seen so far, and the signatures of t other nodes, without which
 //! no snapshot is accepted. The simulation uses the same code.
 
 use crate::member::lock;
@@ -16,37 +16,39 @@ use symbolon_state::{BootView, check_boot};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// Boot statements kept for each node, those of its latest boots: a node that invents boots pushes out only its own.
-/// What its older boots signed counts only together with their statements.
+/// The number of boot statements kept for each node, those of its latest boots. A node that invents boots evicts only
+/// its own statements. Signatures of its older boots count only if their statements come with them.
 const BOOTS_KEPT: usize = 64;
-/// Statements kept for one counter, the last ones. An honest node has one, or two if its disk was restored.
+/// The number of statements kept for one boot counter, the latest ones. An honest node has one, or two if its disk was
+/// restored.
 const BOOTS_OF_ONE_COUNTER_KEPT: usize = 4;
 
-/// Heads that count in one message. Honest nodes send fewer: the newest and the contested ones of each node.
+/// The maximum number of heads processed from one message. Honest nodes send fewer: the newest and the contested heads
+/// of each node.
 pub const HEADS_MAX: usize = 128;
-/// Snapshot signatures that count in one message: those of seven nodes for the latest marks.
+/// The maximum number of snapshot signatures processed from one message: enough for seven nodes and the latest marks.
 pub const SNAPSHOTS_MAX: usize = 64;
-/// Boot statements that count in one message.
+/// The maximum number of boot statements processed from one message.
 pub const BOOTS_MAX: usize = 64;
 
-/// Verified boot statements by node. A node may have signed several with one counter: after its disk was restored it
-/// counts the same boot twice, and a malicious node counts as it likes.
+/// Verified boot statements by node. A node may have signed several with one counter: it reuses a counter after its
+/// disk was restored, and a malicious node can choose any counter.
 #[derive(Debug, Default)]
 pub struct Boots(Mutex<BTreeMap<u16, Vec<VerifiedBootStatement>>>);
 
 /// A verified boot statement.
 #[derive(Debug, Clone)]
 pub struct VerifiedBootStatement {
-    /// Its node.
+    /// The node that signed the statement.
     pub node: u16,
-    /// The keys in it.
+    /// The boot counter and public keys in the statement.
     pub boot: BootView,
-    /// As it was signed.
+    /// The statement as it was signed.
     pub statement: Arc<v1::BootKeys>,
 }
 
 impl Boots {
-    /// Verifies a statement, unless it is known, and keeps it; `None` if it is invalid.
+    /// Verifies a statement, unless it is already known, and caches it. Returns `None` if it is invalid.
     pub fn keep(
         &self,
         roster: &Roster,
@@ -69,53 +71,53 @@ impl Boots {
         };
         let (counter, key) = (seen.boot.counter, &seen.boot.signing_key);
         let mut boots = lock(&self.0);
-        let kept = boots.entry(node).or_default();
+        let statements = boots.entry(node).or_default();
         // Signatures over the same keys may differ; only the keys count.
         let same = |known: &VerifiedBootStatement| known.boot.counter == counter && known.boot.signing_key == *key;
-        if !kept.iter().any(same) {
+        if !statements.iter().any(same) {
             let (from, upto) = (
-                kept.partition_point(|known| known.boot.counter < counter),
-                kept.partition_point(|known| known.boot.counter <= counter),
+                statements.partition_point(|known| known.boot.counter < counter),
+                statements.partition_point(|known| known.boot.counter <= counter),
             );
-            kept.insert(upto, seen.clone());
+            statements.insert(upto, seen.clone());
             if upto - from >= BOOTS_OF_ONE_COUNTER_KEPT {
-                kept.remove(from);
+                statements.remove(from);
             }
         }
-        if kept.len() > BOOTS_KEPT {
-            kept.remove(0);
+        if statements.len() > BOOTS_KEPT {
+            statements.remove(0);
         }
         Some(seen)
     }
 
-    /// The statements of a boot; an honest node has one.
+    /// Returns the statements of a boot. An honest node has one.
     pub fn of_boot(&self, node: u16, counter: u64) -> Vec<VerifiedBootStatement> {
-        self.of(node, counter, VerifiedBootStatement::clone)
+        self.map_statements(node, counter, VerifiedBootStatement::clone)
     }
 
-    fn of<T>(&self, node: u16, counter: u64, take: impl Fn(&VerifiedBootStatement) -> T) -> Vec<T> {
+    fn map_statements<T>(&self, node: u16, counter: u64, take: impl Fn(&VerifiedBootStatement) -> T) -> Vec<T> {
         let boots = lock(&self.0);
         let seen = boots.get(&node).into_iter().flatten();
         seen.filter(|seen| seen.boot.counter == counter).map(take).collect()
     }
 
-    /// The signing key of a boot.
+    /// Returns the signing key of a boot.
     pub fn signing_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
-        self.of(node, counter, |seen| seen.boot.signing_key.clone()).pop()
+        self.map_statements(node, counter, |seen| seen.boot.signing_key.clone()).pop()
     }
 
-    /// The checkpoint key of a boot.
+    /// Returns the checkpoint key of a boot.
     pub fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
-        self.of(node, counter, |seen| seen.boot.checkpoint_key.clone()).pop()?
+        self.map_statements(node, counter, |seen| seen.boot.checkpoint_key.clone()).pop()?
     }
 }
 
-/// Collects what a message passes on: heads, and the statements of the boots that signed them. The receiver may not
-/// have seen those boots. Without them it could not notice that one node shows each of the others another boot and
-/// another history.
-pub fn pass_on(told: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::BootKeys>) {
+/// Returns the heads to forward in a message, and the statements of the boots that signed them. The receiver may not
+/// have seen those boots. Without them it could not notice a node that shows a different boot and history to each of
+/// the others.
+pub fn pass_on(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::BootKeys>) {
     let mut boots: Vec<Arc<v1::BootKeys>> = Vec::new();
-    for boot in told.iter().filter_map(|told| told.boot.as_ref()) {
+    for boot in announcements.iter().filter_map(|announcement| announcement.boot.as_ref()) {
         if !boots.contains(boot) {
             boots.push(Arc::clone(boot));
         }
@@ -125,11 +127,11 @@ pub fn pass_on(told: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::BootKeys>
         boots.clear();
     }
     let boots = boots.into_iter().take(BOOTS_MAX).map(Arc::unwrap_or_clone).collect();
-    (told.into_iter().map(|told| told.head).collect(), boots)
+    (announcements.into_iter().map(|announcement| announcement.head).collect(), boots)
 }
 
-/// What a signature over a snapshot covers. In place of the bare state root it has the hash of everything that the
-/// snapshot claims, the state root included.
+/// Returns the claim that a snapshot signature covers. In place of the bare state root it has the hash of all the
+/// snapshot's metadata, including the state root.
 pub fn claim(meta: &SnapshotMeta) -> Claim {
     Claim {
         index: meta.index,
@@ -138,21 +140,21 @@ pub fn claim(meta: &SnapshotMeta) -> Claim {
     }
 }
 
-/// Checks that t other members vouch for a snapshot before any of it is accepted.
+/// Checks that t other members have signed a snapshot before any of it is accepted.
 pub struct Guard {
-    /// The roster.
+    /// The current roster.
     pub roster: Arc<Roster>,
-    /// This node.
+    /// This node's index.
     pub node: u16,
-    /// Signature checks.
+    /// The cryptographic provider that verifies signatures.
     pub provider: Arc<dyn Provider>,
     /// Boot statements seen; a node that lags may not have applied the newest.
     pub boots: Arc<Boots>,
-    /// Signatures collected.
+    /// The snapshot signatures collected so far.
     pub collected: Arc<Mutex<Collected>>,
     /// The heads of all nodes.
     pub heads: Arc<Mutex<Heads>>,
-    /// Set when a member needs a snapshot that too few nodes vouch for.
+    /// Set when a member needs a snapshot that too few nodes have signed.
     pub wanted: Arc<AtomicBool>,
 }
 

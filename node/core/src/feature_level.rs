@@ -7,8 +7,9 @@ use std::sync::Arc;
 use symbolon_state::entry::Kind;
 use symbolon_wire::v1;
 
-/// Raises the feature level by a log entry to the highest that the build of every node that is not lost supports, so that a rolling upgrade
-/// never makes honest nodes differ. Apply checks the same from the nodes' signed statements.
+/// Proposes a log entry that raises the feature level to the highest one that all nodes support, ignoring lost nodes. A
+/// rolling upgrade therefore never makes honest nodes diverge. Apply repeats the check from the nodes' signed
+/// statements.
 pub(crate) async fn raise(member: &Arc<Member>) {
     let shown = member.shown.load_full();
     let supported = |node: u16| shown.boots.get(&node).map_or(0, |boot| boot.feature_level);

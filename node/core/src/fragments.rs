@@ -1,4 +1,4 @@
-//! This node's fragments: checked in the background, stored locally, confirmed in the log.
+//! This node's fragments. They are checked in the background, stored locally, and confirmed in the log.
 
 use crate::member::{Member, count};
 use crate::repair::MissingFragment;
@@ -23,63 +23,63 @@ use symbolon_wire::v1;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// At most one confirmation per node in this time.
+/// The minimum interval between two confirmations from one node.
 const CONFIRM_EVERY: Duration = Duration::from_millis(100);
-/// How often the log is searched for dealings that were missed (a restart, a snapshot).
+/// How often the log is searched for dealings that were missed because of a restart or a snapshot.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// Local record kind of this node's fragments.
 pub(crate) const OWN: u8 = 0x01;
 /// Local record kind of repaired fragments that no commitment proves.
 pub(crate) const UNPROVEN: u8 = 0x0c;
 
-/// Applied changes that concern this node's fragments.
-pub(crate) enum News {
+/// An event that affects this node's fragments.
+pub(crate) enum FragmentEvent {
     /// A dealing whose fragment must be checked and stored.
     Dealt(Dealt),
-    /// A fragment that came back from the others.
+    /// A missing fragment that the other nodes have repaired.
     Regained(MissingFragment, Regained),
     /// A version whose fragments must be erased.
     Destroyed {
-        /// Its secret.
+        /// The ID of the secret.
         secret: SecretId,
-        /// The version.
+        /// The version number.
         version: u64,
     },
 }
 
-/// A dealing to check.
+/// A newly applied dealing, whose fragment this node must check.
 pub(crate) struct Dealt {
-    /// Its log index.
+    /// The log index of the dealing.
     pub(crate) index: u64,
-    /// Its secret.
+    /// The ID of the secret.
     pub(crate) secret: SecretId,
-    /// Its version.
+    /// The version number.
     pub(crate) version: u64,
 }
 
-/// Key prefix of this node's fragments of one version.
-pub(crate) fn own_keys(secret: &[u8], version: u64) -> Vec<u8> {
+/// Returns the key prefix of this node's fragments of one version.
+pub(crate) fn own_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
     [&[OWN][..], secret, &version.to_be_bytes()].concat()
 }
 
-/// The local record of this node's fragment.
+/// Returns the key of the local record that holds this node's fragment.
 pub fn own_key(record: &VersionRecord) -> Vec<u8> {
-    let of_version = own_keys(&record.secret, record.version);
+    let of_version = own_key_prefix(&record.secret, record.version);
     [&of_version[..], &record.epoch.to_be_bytes()].concat()
 }
 
-/// Key prefix of this node's unproven fragments of one version.
-pub(crate) fn unproven_keys(secret: &[u8], version: u64) -> Vec<u8> {
+/// Returns the key prefix of this node's unproven fragments of one version.
+pub(crate) fn unproven_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
     [&[UNPROVEN][..], secret, &version.to_be_bytes()].concat()
 }
 
-/// The local record of this node's unproven fragment.
+/// Returns the key of the local record that holds this node's unproven fragment.
 pub(crate) fn unproven_key(record: &VersionRecord) -> Vec<u8> {
-    let of_version = unproven_keys(&record.secret, record.version);
+    let of_version = unproven_key_prefix(&record.secret, record.version);
     [&of_version[..], &record.epoch.to_be_bytes()].concat()
 }
 
-/// The version that a stored fragment belongs to.
+/// Returns the secret and version that the key of a stored fragment refers to.
 pub(crate) fn version_of(key: &[u8]) -> Option<(SecretId, u64)> {
     let (OWN | UNPROVEN, rest) = key.split_first().map(|(kind, rest)| (*kind, rest))? else {
         return None;
@@ -89,7 +89,8 @@ pub(crate) fn version_of(key: &[u8]) -> Option<(SecretId, u64)> {
     Some((SecretId::parse(secret).ok()?, u64::from_be_bytes(*version)))
 }
 
-/// This node's fragment of a version, as stored; checked now if the background task has not come to it yet.
+/// Returns this node's fragment of a version, in its stored form. Checks the dealing now if the background task has not
+/// reached it yet.
 pub(crate) fn own_fragment(
     member: &Member,
     holder: &Holder,
@@ -105,12 +106,12 @@ pub(crate) fn own_fragment(
     }
 }
 
-/// This node's fragment of a version, if it has one that no commitment proves.
+/// Returns this node's fragment of a version, if it has one that no commitment proves.
 pub(crate) fn unproven_fragment(member: &Member, record: &VersionRecord) -> Result<Option<Bytes>, StoreFault> {
     member.local.get(&unproven_key(record))
 }
 
-/// This node failed to check a fragment.
+/// A local error that prevented this node from checking a fragment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckFault {
     #[error(transparent)]
@@ -126,7 +127,7 @@ fn check(member: &Member, holder: &Holder, record: &VersionRecord) -> Result<Opt
     Ok(holder.check(record, session_of(member, record)?.as_ref())?)
 }
 
-/// The sealing session of a dealing, if it is still there.
+/// Returns the sealing session of a dealing, if it still exists.
 pub(crate) fn session_of(member: &Member, record: &VersionRecord) -> Result<Option<SessionRecord>, StoreFault> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::SessionsUnseen.on() {
@@ -140,74 +141,78 @@ pub(crate) fn session_of(member: &Member, record: &VersionRecord) -> Result<Opti
     Ok(stored.and_then(|bytes| SessionRecord::decode(bytes).ok()))
 }
 
-/// Checks dealings as they are applied, and those that a restart left unchecked; confirms them in the log.
-pub(crate) async fn work(member: Arc<Member>, mut news: mpsc::UnboundedReceiver<News>) {
+/// Checks dealings as they are applied, and those that a restart left unchecked, and confirms them in the log.
+pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceiver<FragmentEvent>) {
     let mut sweep = tokio::time::interval(SWEEP_EVERY);
     let mut confirm = tokio::time::interval(CONFIRM_EVERY);
     confirm.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut work = Work::default();
-    // What this node says about fragments, on its way into the log. That takes long while nobody leads, and fragments are stored and
-    // erased meanwhile.
-    let mut saying = JoinSet::new();
+    let mut work = PendingWork::default();
+    // The task that proposes this node's confirmations and complaints. That takes a long time while there is no leader,
+    // so fragments are stored and erased in the meantime.
+    let mut proposals = JoinSet::new();
     loop {
         tokio::select! {
-            // The timers first: there may always be news.
+            // The timers come first, because events may arrive continuously.
             biased;
             _ = confirm.tick() => {
                 let stored = work.store(&member).await;
-                if stored && saying.is_empty() && let Some(said) = work.say(&member) {
-                    saying.spawn(said);
+                if stored && proposals.is_empty() && let Some(proposal) = work.propose_statements(&member) {
+                    proposals.spawn(proposal);
                 }
             }
-            Some(said) = saying.join_next() => match said {
-                Ok(said) => work.hear(said),
+            Some(progress) = proposals.join_next() => match progress {
+                Ok(progress) => work.record_progress(progress),
                 Err(fault) => tracing::error!(%fault, "fragments are not confirmed; they will be"),
             },
             _ = sweep.tick() => work.sweep(&member).await,
-            received = news.recv() => match received {
-                Some(News::Dealt(dealt)) => work.take(&member, dealt.index, dealt.secret, dealt.version),
-                Some(News::Regained(lacking, regained)) => work.regain(&member, &lacking, regained),
-                Some(News::Destroyed { secret, version }) => work.erase(&member, secret, version),
+            received = events.recv() => match received {
+                Some(FragmentEvent::Dealt(dealt)) => work.take(&member, dealt.index, dealt.secret, dealt.version),
+                Some(FragmentEvent::Regained(missing, regained)) => work.regain(&member, &missing, regained),
+                Some(FragmentEvent::Destroyed { secret, version }) => work.erase(&member, secret, version),
                 None => return,
             },
         }
     }
 }
 
+/// The fragment writes, confirmations and complaints that the background task has not completed yet.
 #[derive(Default)]
-struct Work {
-    /// Fragments to store, and those to erase: `None`.
+struct PendingWork {
+    /// The fragments to store, by key. `None` erases the record.
     writes: BTreeMap<Vec<u8>, Option<Bytes>>,
     /// Good dealings by log index, each with the chain value there, which ties the confirmation to this history.
     good: BTreeMap<u64, Hash>,
+    /// The complaints to propose: log index, chain value and fragment key.
     complaints: Vec<(u64, Hash, [u8; 32])>,
     /// Dealings that this boot has complained about, likewise with the chain value: one complaint is enough.
     complained: BTreeSet<(u64, Hash)>,
-    /// Fragments to store that came back: whether this node had an unproven one, and whether it is proven now.
+    /// Two flags for each repaired fragment in `writes`: whether this node had an unproven one, and whether it is
+    /// proven now.
     regained: Vec<(bool, bool)>,
 }
 
-/// What has become of a node's statements.
+/// The result of proposing this node's confirmations and complaints.
 #[derive(Default)]
 struct StatementProgress {
     /// Dealings whose confirmation is in the log.
     confirmed: Vec<(u64, Hash)>,
-    /// Dealings whose complaint is not.
-    unheard: Vec<(u64, Hash)>,
+    /// Dealings whose complaint did not reach the log.
+    failed_complaints: Vec<(u64, Hash)>,
 }
 
-impl Work {
+impl PendingWork {
+    /// Checks this node's fragment of a dealing, and queues either its storage and confirmation or a complaint.
     fn take(&mut self, member: &Member, index: u64, secret: SecretId, version: u64) {
         let Some(holder) = member.holder.load_full() else {
             return;
         };
         let reader = member.store.reader();
         let view = crate::machine::ViewAdapter::new(&reader);
-        let found = query::version(&view, secret, version);
+        let lookup = query::version(&view, secret, version);
         // Read from the same state as the record: a snapshot may put another dealing at this index before this one is
         // confirmed.
         let chain = query::pending_chain(&view, index);
-        let (record, chain) = match (found, chain) {
+        let (record, chain) = match (lookup, chain) {
             (Ok(Some((record, _))), Ok(chain)) if record.log_index == index => (record, chain),
             (Ok(_), Ok(_)) => return,
             (Err(fault), _) | (_, Err(fault)) => {
@@ -236,49 +241,49 @@ impl Work {
             }
             Ok(None) => {
                 tracing::debug!(index, "the sealing session of a dealing is gone");
-                member.holdings.look_again();
+                member.holdings.request_recount();
             }
             Err(fault) => tracing::error!(%fault, index, "a dealing cannot be checked"),
         }
     }
 
-    /// Keeps a fragment that came back, unless its version has gone since.
-    fn regain(&mut self, member: &Member, lacking: &MissingFragment, regained: Regained) {
+    /// Queues a repaired fragment for storage, unless its version has been removed since.
+    fn regain(&mut self, member: &Member, missing: &MissingFragment, regained: Regained) {
         let reader = member.store.reader();
         let view = crate::machine::ViewAdapter::new(&reader);
-        let found = query::version(&view, lacking.secret, lacking.version);
-        let chain = query::pending_chain(&view, lacking.index);
-        let (record, chain) = match (found, chain) {
-            (Ok(Some((record, _))), Ok(chain)) if record.log_index == lacking.index => (record, chain),
+        let lookup = query::version(&view, missing.secret, missing.version);
+        let chain = query::pending_chain(&view, missing.index);
+        let (record, chain) = match (lookup, chain) {
+            (Ok(Some((record, _))), Ok(chain)) if record.log_index == missing.index => (record, chain),
             (Ok(_), Ok(_)) => return,
             (Err(fault), _) | (_, Err(fault)) => {
                 return tracing::error!(%fault, "a dealing cannot be read");
             }
         };
         let proven = matches!(regained, Regained::Proven(_));
-        self.regained.push((lacking.unproven, proven));
+        self.regained.push((missing.unproven, proven));
         match regained {
             Regained::Proven(at_rest) => {
                 let at_rest = Bytes::copy_from_slice(&at_rest);
                 self.writes.insert(own_key(&record), Some(at_rest));
                 self.writes.insert(unproven_key(&record), None);
                 if let Some(chain) = chain {
-                    self.good.insert(lacking.index, chain);
+                    self.good.insert(missing.index, chain);
                 }
             }
-            Regained::Unproven(kept) => drop(self.writes.insert(unproven_key(&record), Some(kept))),
+            Regained::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
         }
     }
 
     /// Erases this node's fragments of a version.
     fn erase(&mut self, member: &Member, secret: SecretId, version: u64) {
         for prefix in [
-            own_keys(secret.bytes(), version),
-            unproven_keys(secret.bytes(), version),
+            own_key_prefix(secret.bytes(), version),
+            unproven_key_prefix(secret.bytes(), version),
         ] {
             self.writes.retain(|key, _| !key.starts_with(&prefix));
-            match kept_below(&member.local, &prefix) {
-                Ok(kept) => self.writes.extend(kept.into_iter().map(|key| (key, None))),
+            match keys_with_prefix(&member.local, &prefix) {
+                Ok(stored_keys) => self.writes.extend(stored_keys.into_iter().map(|key| (key, None))),
                 Err(fault) => {
                     tracing::error!(%fault, version, "an own fragment cannot be erased; it will be at the next start")
                 }
@@ -286,7 +291,7 @@ impl Work {
         }
     }
 
-    /// Stores and erases fragments; `false` if that fails.
+    /// Writes the queued fragments and erasures to disk. Returns `false` if that fails.
     async fn store(&mut self, member: &Member) -> bool {
         if self.writes.is_empty() {
             return true;
@@ -307,36 +312,37 @@ impl Work {
         true
     }
 
-    /// Confirms stored fragments in the log, and complains about bad ones; `None` if there is nothing to say.
-    fn say(&mut self, member: &Arc<Member>) -> Option<impl Future<Output = StatementProgress> + use<>> {
+    /// Returns a future that confirms stored fragments in the log and complains about bad ones, or `None` if there is
+    /// nothing to propose.
+    fn propose_statements(&mut self, member: &Arc<Member>) -> Option<impl Future<Output = StatementProgress> + use<>> {
         let good = self.good.iter().map(|(index, chain)| (*index, *chain));
         let dealings: Vec<(u64, Hash)> = good.take(FRAGMENT_OK_MAX).collect();
         let complaints = std::mem::take(&mut self.complaints);
-        let something = !(dealings.is_empty() && complaints.is_empty());
+        let has_statements = !(dealings.is_empty() && complaints.is_empty());
         let member = Arc::clone(member);
-        something.then_some(async move {
-            let mut said = StatementProgress::default();
+        has_statements.then_some(async move {
+            let mut progress = StatementProgress::default();
             if !dealings.is_empty() && confirm(&member, &dealings).await.is_some() {
-                said.confirmed = dealings;
+                progress.confirmed = dealings;
             }
             for (index, chain, fragment_key) in complaints {
                 if complain(&member, (index, chain), &fragment_key).await.is_none() {
-                    said.unheard.push((index, chain));
+                    progress.failed_complaints.push((index, chain));
                 }
             }
-            said
+            progress
         })
     }
 
-    /// What is not in the log is said again.
-    fn hear(&mut self, said: StatementProgress) {
-        for (index, chain) in &said.confirmed {
+    /// Updates the queues after a proposal, so that statements that did not reach the log are proposed again.
+    fn record_progress(&mut self, progress: StatementProgress) {
+        for (index, chain) in &progress.confirmed {
             // A snapshot may have put another dealing there meanwhile.
             if self.good.get(index) == Some(chain) {
                 self.good.remove(index);
             }
         }
-        for complaint in &said.unheard {
+        for complaint in &progress.failed_complaints {
             self.complained.remove(complaint);
         }
     }
@@ -353,11 +359,11 @@ impl Work {
                 let view = crate::machine::ViewAdapter::new(&reader);
                 query::unconfirmed(&view, |epoch| holder.place(epoch), after, 256)
             };
-            let (open, next) = match page {
+            let (unconfirmed, next) = match page {
                 Ok(page) => page,
                 Err(fault) => return tracing::error!(%fault, "pending dealings cannot be read"),
             };
-            for dealing in open {
+            for dealing in unconfirmed {
                 if !self.good.contains_key(&dealing.index) {
                     self.take(member, dealing.index, dealing.secret, dealing.version);
                 }
@@ -405,10 +411,10 @@ async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_ke
     proposed.ok().map(drop)
 }
 
-/// The keys of this node's fragments under `prefix`: one for each epoch.
-fn kept_below(local: &Local, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
-    let kept = local.scan(prefix, None, usize::MAX)?;
-    Ok(kept.into_iter().map(|(key, _)| key).collect())
+/// Returns the keys of this node's fragments under `prefix`, one for each epoch.
+fn keys_with_prefix(local: &Local, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
+    let records = local.scan(prefix, None, usize::MAX)?;
+    Ok(records.into_iter().map(|(key, _)| key).collect())
 }
 
 #[cfg(test)]
@@ -438,18 +444,18 @@ mod tests {
     fn erasing_a_version_takes_its_fragments_of_every_epoch_and_no_other() {
         let store = store();
         let local = store.local();
-        let of_it = [record(1, 2, 0), record(1, 2, 1)];
+        let of_version = [record(1, 2, 0), record(1, 2, 1)];
         let others = [record(1, 1, 0), record(1, 3, 0), record(2, 2, 0), record(1, 0x0200, 0)];
-        for kept in of_it.iter().chain(&others) {
+        for kept in of_version.iter().chain(&others) {
             local
                 .write_now(vec![LocalOp::Put(own_key(kept), Bytes::from_static(b"fragment"))])
                 .unwrap();
         }
-        let erasing = kept_below(&local, &own_keys(&[1; 16], 2)).unwrap();
+        let erasing = keys_with_prefix(&local, &own_key_prefix(&[1; 16], 2)).unwrap();
         assert_eq!(erasing.len(), 2);
         let erasing = erasing.into_iter().map(LocalOp::Delete);
         local.write_now(erasing.collect()).unwrap();
-        assert!(of_it.iter().all(|gone| local.get(&own_key(gone)).unwrap().is_none()));
+        assert!(of_version.iter().all(|gone| local.get(&own_key(gone)).unwrap().is_none()));
         assert!(others.iter().all(|kept| local.get(&own_key(kept)).unwrap().is_some()));
     }
 

@@ -1,4 +1,5 @@
-//! A leader whose disk is full steps down: the others may have room, and then a quorum of them takes all writes.
+//! A leader whose disk is full steps down. The other nodes may have free space, and then a quorum of them accepts all
+//! writes.
 
 use crate::member::{Member, Standing};
 use std::sync::Arc;
@@ -6,21 +7,22 @@ use std::time::Duration;
 use symbolon_consensus::{Storage, Taking};
 
 /// How often the disk is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the leader stays silent, so that the others elect a new one.
 const SILENT_FOR: Duration = Duration::from_secs(4);
-/// It does not step down again for this long: if no node has room, one must still lead, so that room can be made.
-const LEADS_FOR: Duration = Duration::from_secs(60);
+/// The minimum time before the leader steps down again. If no node has free space, one must still lead, so that space
+/// can be freed.
+const STEP_DOWN_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// Watches the disk as long as the node runs.
 pub(crate) async fn watch(member: Arc<Member>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let leads = member.leads();
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let is_leader = member.leads();
         let Err(full) = member.store.writable(Taking::New) else {
             continue;
         };
-        if !leads || member.standing() != Standing::Serving {
+        if !is_leader || member.standing() != Standing::Serving {
             continue;
         }
         tracing::warn!(%full, "this node leads and takes no writes: it gives way to one that can");
@@ -30,6 +32,6 @@ pub(crate) async fn watch(member: Arc<Member>) {
         if member.standing().ended().is_none() {
             member.silent.set(false);
         }
-        tokio::time::sleep(LEADS_FOR).await;
+        tokio::time::sleep(STEP_DOWN_COOLDOWN).await;
     }
 }

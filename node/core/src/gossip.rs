@@ -1,4 +1,5 @@
-//! What nodes send each other outside the log: heads, clock readings, boot statements, signatures over snapshots.
+//! Gossip, the messages that nodes exchange outside the log: heads, clock readings, boot statements and snapshot
+//! signatures.
 
 use crate::clock_readings::is_reading_of;
 use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, pass_on};
@@ -17,52 +18,52 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1::{self, peer_request};
 
-/// A head is sent at least this often while the index moves.
+/// A head is sent at least this often while the applied index advances.
 const HEAD_EVERY: Duration = Duration::from_millis(250);
 /// An unchanged head is sent again after this many intervals.
-const TOLD_AGAIN: u32 = 2;
-/// How long one message may take.
+const RESEND_AFTER_INTERVALS: u32 = 2;
+/// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Signature checks that a boot statement takes.
+/// The number of signature checks needed to verify a boot statement.
 const CHECKS_PER_BOOT: usize = 2;
 
-/// Contested log indices that are answered in one message.
+/// The maximum number of contested log indices that are answered in one message.
 const CONTESTED_MAX: usize = 16;
 
 /// Sends this node's head as the log moves, and passes on the others' heads, so that nodes notice if they are shown
 /// different logs. A contradicted node keeps asking for the others' heads at the contested index.
 pub(crate) async fn heads(member: Arc<Member>) {
-    let mut every = tokio::time::interval(HEAD_EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut interval = tokio::time::interval(HEAD_EVERY);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut sent: Option<v1::Head> = None;
-    let mut since = 0;
+    let mut intervals_since_sent = 0;
     loop {
-        every.tick().await;
-        if !speaks(&member) {
+        interval.tick().await;
+        if !reports_heads(&member) {
             continue;
         }
         let applied = member.shown.load().applied;
         compare(&member, applied);
-        let asks = leave(&member);
-        since += 1;
+        let needs_heads = sign_head_before_snapshot(&member);
+        intervals_since_sent += 1;
         let moved = sent.as_ref().is_none_or(|head| head.index != applied);
-        if applied == 0 || !(moved || asks || since >= TOLD_AGAIN) {
+        if applied == 0 || !(moved || needs_heads || intervals_since_sent >= RESEND_AFTER_INTERVALS) {
             continue;
         }
         // An unchanged head is sent again to nodes that missed it: a node whose log does not move may be the one that
         // differs.
-        let again = sent.take().filter(|_| !moved);
-        if let Some(head) = again.or_else(|| own_head(&member, applied)) {
-            (sent, since) = (Some(head.clone()), 0);
-            tell(&member, head);
+        let unchanged = sent.take().filter(|_| !moved);
+        if let Some(head) = unchanged.or_else(|| own_head(&member, applied)) {
+            (sent, intervals_since_sent) = (Some(head.clone()), 0);
+            broadcast_heads(&member, head);
         }
     }
 }
 
 /// Signs this node's head at the index where a snapshot is to replace its state. Returns whether it must ask the other
 /// nodes for their heads.
-fn leave(member: &Member) -> bool {
+fn sign_head_before_snapshot(member: &Member) -> bool {
     let unsigned = lock(&member.heads).unsigned();
     let head = unsigned.and_then(|index| own_head(member, index));
     let mut heads = lock(&member.heads);
@@ -72,9 +73,9 @@ fn leave(member: &Member) -> bool {
     !heads.asks().is_empty()
 }
 
-/// Whether this node reports its heads: when it serves, is frozen, or has booted and joined consensus. The last matters
-/// in a cluster where no node serves before another one has taken over a snapshot.
-fn speaks(member: &Member) -> bool {
+/// Returns whether this node reports its heads: it does if it serves, is frozen, or has booted and joined consensus.
+/// The last case matters in a cluster where no node can serve until another one has installed a snapshot.
+fn reports_heads(member: &Member) -> bool {
     match member.standing() {
         Standing::Serving | Standing::Frozen(_) => true,
         Standing::Booting(_) => member.consensus.is_admitted(),
@@ -82,10 +83,10 @@ fn speaks(member: &Member) -> bool {
     }
 }
 
-/// This node's head at an index, if it keeps the chain value there.
+/// Signs this node's head at `index`, if it still has the chain value there.
 fn own_head(member: &Member, index: u64) -> Option<v1::Head> {
     #[cfg(feature = "sabotage")]
-    if member.malice.hides() {
+    if member.malice.hides_heads() {
         return None;
     }
     // Read from the store, which has it even right after a restart or a snapshot, before any entry is applied.
@@ -112,8 +113,8 @@ fn own_head(member: &Member, index: u64) -> Option<v1::Head> {
     })
 }
 
-/// Sends all nodes this node's head and the others', and the indices at which it needs theirs.
-fn tell(member: &Arc<Member>, head: v1::Head) {
+/// Sends this node's head and the other nodes' heads to all nodes, along with the indices at which it needs theirs.
+fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let (newest, mut contested, mut own) = {
         let heads = lock(&member.heads);
         let left = Vec::from_iter(heads.left().filter(|left| left.index != head.index).cloned());
@@ -131,8 +132,8 @@ fn tell(member: &Arc<Member>, head: v1::Head) {
         head,
         boot: boot.clone(),
     });
-    let told = own.chain(newest).collect();
-    let (heads, mut boots) = pass_on(told);
+    let announcements = own.chain(newest).collect();
+    let (heads, mut boots) = pass_on(announcements);
     let snapshots = lock(&member.snapshots).all();
     for signer in vouched::signers(member, &snapshots) {
         if boots.len() < BOOTS_MAX && !boots.contains(&signer) {
@@ -182,7 +183,7 @@ fn compare(member: &Arc<Member>, applied: u64) {
     for index in waiting {
         if let Ok(Some(own)) = member.consensus.chain_at(index) {
             let finding = lock(&member.heads).compare(index, &own);
-            act(member, finding);
+            handle_finding(member, finding);
         }
     }
 }
@@ -208,14 +209,14 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
     // An honest node also sends its own statement on each of its connections.
     let statements = gossip.boot.iter().chain(gossip.boots.iter().take(BOOTS_MAX));
     let affordable = statements.filter(|_| member.checks.take_many(from.into(), CHECKS_PER_BOOT));
-    let shown: Vec<VerifiedBootStatement> = affordable.filter_map(|statement| member.keep_boot(statement)).collect();
+    let attached_boots: Vec<VerifiedBootStatement> = affordable.filter_map(|statement| member.cache_boot(statement)).collect();
     for head in gossip.heads.into_iter().take(HEADS_MAX) {
-        take_head(member, from, head, &shown);
+        take_head(member, from, head, &attached_boots);
     }
     let contested = gossip.contested.get(..CONTESTED_MAX).unwrap_or(&gossip.contested);
     lock(&member.heads).unkept(from, &gossip.unkept);
     if !contested.is_empty()
-        && speaks(member)
+        && reports_heads(member)
         // Signing an answer costs less than checking a signature.
         && member.checks.take_many(from.into(), contested.len())
     {
@@ -236,14 +237,15 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
     }
 }
 
-/// Handles a head; the key is that of a boot `shown` with it, kept or logged.
-fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, shown: &[VerifiedBootStatement]) {
+/// Verifies and handles a head. Its key comes from a boot statement in `attached_boots`, which were sent with it, or from a
+/// cached or logged one.
+fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
     let Ok(node) = u16::try_from(head.node) else { return };
     if node == member.node {
         return;
     }
     let of_boot = |seen: &&VerifiedBootStatement| seen.node == node && seen.boot.counter == head.boot_counter;
-    let mut boots: Vec<VerifiedBootStatement> = shown.iter().filter(of_boot).cloned().collect();
+    let mut boots: Vec<VerifiedBootStatement> = attached_boots.iter().filter(of_boot).cloned().collect();
     boots.extend(member.boots_seen.of_boot(node, head.boot_counter));
     let logged = member.logged_key(node, head.boot_counter);
     let checks = boots.len() + usize::from(logged.is_some());
@@ -268,10 +270,11 @@ fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, shown: &[VerifiedB
             .flatten()
     };
     let finding = lock(&member.heads).take(HeadAnnouncement { head, boot }, own);
-    act(member, finding);
+    handle_finding(member, finding);
 }
 
-fn act(member: &Arc<Member>, finding: Finding) {
+/// Acts on the result of comparing heads: logs it, excludes a node, or freezes or thaws this node.
+fn handle_finding(member: &Arc<Member>, finding: Finding) {
     match finding {
         Finding::Nothing => {}
         Finding::Outvoted { node, index } => {
@@ -304,17 +307,17 @@ fn freeze(member: &Arc<Member>, index: u64, against: &[u16]) {
         return;
     }
     #[cfg(feature = "sabotage")]
-    if member.malice.is_shameless() {
+    if member.malice.ignores_contradictions() {
         return;
     }
     tracing::error!(index, ?against, "this node's log is contradicted; it freezes");
     member.set_standing(Standing::Frozen(index));
     if let Some(head) = own_head(member, index) {
-        tell(member, head);
+        broadcast_heads(member, head);
     }
 }
 
-/// Gets this boot's keys into the log; nothing that the node signs counts before.
+/// Gets this boot's keys into the log. Until then, none of the node's signatures count.
 pub(crate) async fn announce(member: Arc<Member>) {
     let statement: Bytes = member.boot.statement.encode_to_vec().into();
     loop {

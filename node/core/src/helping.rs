@@ -1,5 +1,5 @@
-//! Helps other nodes to fragments that they have lost (docs/specs/repair.md). What this node sends is masked: it shows a fragment only
-//! together with the parts of all other helpers, and then only that of the node that asks.
+//! The helper's side of fragment repair (docs/specs/repair.md). The parts that this node sends are masked. They reveal
+//! a fragment only together with the parts of all other helpers, and then only the fragment of the requesting node.
 
 use crate::fragments::{CheckFault, own_fragment, unproven_fragment};
 use crate::holdings::is_readable;
@@ -15,14 +15,14 @@ use symbolon_state::query;
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::{Code, v1, v1::peer_request};
 
-/// Dealings in one request.
+/// The maximum number of dealings in one repair request.
 pub(crate) const DEALINGS_MAX: usize = 256;
 /// How long another helper may take to send a mask key.
-const ANSWER: Duration = Duration::from_secs(1);
+const MASK_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who takes part, as a message names them.
+/// Parses and validates the participants of a repair from the fields of a message.
 fn parse(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper]) -> Result<Repair, v1::Error> {
-    let malformed = |why: String| error(Code::Malformed, why, "");
+    let malformed = |reason: String| error(Code::Malformed, reason, "");
     let needed = usize::from(member.roster.threshold);
     if helpers.len() != needed {
         return Err(malformed(format!("{} helpers, not {needed}", helpers.len())));
@@ -36,63 +36,64 @@ fn parse(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper])
         })
     };
     let helpers = helpers.iter().map(helper).collect::<Result<_, v1::Error>>()?;
-    Repair::new(session, receiver, helpers).map_err(|bad| malformed(bad.to_string()))
+    Repair::new(session, receiver, helpers).map_err(|cause| malformed(cause.to_string()))
 }
 
 /// Answers another helper, which asks for the key of the masks that both use.
-pub(crate) fn mask_key(member: &Member, asker: u16, asked: &v1::MaskKeyQuestion) -> Result<SecretBytes, v1::Error> {
-    let receiver = u16::try_from(asked.receiver).unwrap_or_default();
-    let repair = parse(member, &asked.session, receiver, &asked.helpers)?;
+pub(crate) fn mask_key(member: &Member, asker: u16, question: &v1::MaskKeyQuestion) -> Result<SecretBytes, v1::Error> {
+    let receiver = u16::try_from(question.receiver).unwrap_or_default();
+    let repair = parse(member, &question.session, receiver, &question.helpers)?;
     check_boot(member, &repair)?;
-    let above = repair.boot_of(asker).is_some() && asker > member.node;
+    let is_higher_helper = repair.boot_of(asker).is_some() && asker > member.node;
     #[cfg(feature = "sabotage")]
-    let above = above || symbolon_sabotage::Bug::MaskKeyForAnybody.on();
-    if !above {
-        let told = format!("node {asker} has no mask key in common with node {}", member.node);
-        return Err(error(Code::Malformed, told, ""));
+    let is_higher_helper = is_higher_helper || symbolon_sabotage::Bug::MaskKeyForAnybody.on();
+    if !is_higher_helper {
+        let message = format!("node {asker} has no mask key in common with node {}", member.node);
+        return Err(error(Code::Malformed, message, ""));
     }
     Ok(SecretBytes::copy_from(member.masks.key(&repair, asker).expose()))
 }
 
-/// An earlier boot of this node made other masks.
+/// Fails unless the repair names this boot of the node, because an earlier boot used different masks.
 fn check_boot(member: &Member, repair: &Repair) -> Result<(), v1::Error> {
-    let same = repair.boot_of(member.node) == Some(member.boot.signer.boot_counter);
+    let is_this_boot = repair.boot_of(member.node) == Some(member.boot.signer.boot_counter);
     #[cfg(feature = "sabotage")]
-    let same = same || symbolon_sabotage::Bug::AnyBootHelps.on();
-    if same {
+    let is_this_boot = is_this_boot || symbolon_sabotage::Bug::AnyBootHelps.on();
+    if is_this_boot {
         return Ok(());
     }
-    let told = format!("this boot of node {} does not take part in the repair", member.node);
-    Err(error(Code::Conflict, told, "begin another one"))
+    let message = format!("this boot of node {} does not take part in the repair", member.node);
+    Err(error(Code::Conflict, message, "begin another one"))
 }
 
-/// Answers `receiver`, which has lost fragments: the places of those that this node cannot help with, and its parts for the others.
+/// Answers a repair request from `receiver`, which has lost fragments. Returns the positions of the dealings that this
+/// node cannot help with, and its parts for the others.
 pub(crate) async fn repair(
     member: &Member,
     receiver: u16,
-    asked: v1::Repair,
+    request: v1::Repair,
 ) -> Result<(v1::Repaired, SecretBytes), v1::Error> {
     if let Some(code) = member.standing().refusal() {
-        let told = format!("node {} {}", member.node, member.standing().reason());
-        return Err(error(code, told, ""));
+        let message = format!("node {} {}", member.node, member.standing().reason());
+        return Err(error(code, message, ""));
     }
-    if asked.dealings.len() > DEALINGS_MAX {
+    if request.dealings.len() > DEALINGS_MAX {
         return Err(error(Code::TooLarge, format!("at most {DEALINGS_MAX} dealings"), ""));
     }
-    let repair = parse(member, &asked.session, receiver, &asked.helpers)?;
+    let repair = parse(member, &request.session, receiver, &request.helpers)?;
     check_boot(member, &repair)?;
     let holder = member.holder.load_full();
     let holder = holder.ok_or_else(|| error(Code::Sealed, format!("node {} is sealed", member.node), ""))?;
     let keys = mask_keys(member, &repair).await?;
     let mut epochs = BTreeMap::new();
     let (mut refused, mut parts) = (Vec::new(), Vec::new());
-    for (place, dealing) in (0_u32..).zip(&asked.dealings) {
-        match part(member, &holder, (&repair, &keys, &mut epochs), dealing, asked.unproven) {
+    for (position, dealing) in (0_u32..).zip(&request.dealings) {
+        match part(member, &holder, (&repair, &keys, &mut epochs), dealing, request.unproven) {
             Ok(Some(part)) => parts.push(part),
-            Ok(None) => refused.push(place),
+            Ok(None) => refused.push(position),
             Err(fault) => {
                 tracing::error!(%fault, "an own fragment cannot be read");
-                refused.push(place);
+                refused.push(position);
             }
         }
         tokio::task::yield_now().await;
@@ -107,7 +108,8 @@ pub(crate) async fn repair(
     Ok((v1::Repaired { refused }, secret))
 }
 
-/// This node's part for one dealing, if it is readable, the one that the asker means, and this node has its own fragment.
+/// Computes this node's part for one dealing. Returns `None` unless the version is readable, its digest matches the
+/// request, and this node has its own fragment.
 fn part(
     member: &Member,
     holder: &Holder,
@@ -118,16 +120,16 @@ fn part(
     let Ok(secret) = SecretId::parse(&dealing.secret) else {
         return Ok(None);
     };
-    let found = {
+    let lookup = {
         let reader = member.store.reader();
         query::version(&ViewAdapter::new(&reader), secret, dealing.version)?
     };
     let now_ms = member.shown.load().log_time_ms;
-    let Some((record, state)) = found else { return Ok(None) };
-    let meant = is_readable(&state, now_ms) && record.dd == dealing.digest;
+    let Some((record, state)) = lookup else { return Ok(None) };
+    let is_requested_dealing = is_readable(&state, now_ms) && record.dd == dealing.digest;
     #[cfg(feature = "sabotage")]
-    let meant = meant || symbolon_sabotage::Bug::AnyDealingRepaired.on();
-    if !meant {
+    let is_requested_dealing = is_requested_dealing || symbolon_sabotage::Bug::AnyDealingRepaired.on();
+    if !is_requested_dealing {
         return Ok(None);
     }
     let helping = epochs.entry(record.epoch);
@@ -138,15 +140,16 @@ fn part(
     }
     #[cfg(feature = "sabotage")]
     let unproven = unproven || symbolon_sabotage::Bug::UnprovenParts.on();
-    let kept = if unproven {
+    let fragment = if unproven {
         unproven_fragment(member, &record)?
     } else {
         None
     };
-    Ok(kept.and_then(|kept| holder.unproven_part(helping, &record, &kept).ok()))
+    Ok(fragment.and_then(|fragment| holder.unproven_part(helping, &record, &fragment).ok()))
 }
 
-/// The keys that this node shares with the other helpers: it makes those for the ones above it, and asks the ones below it.
+/// Returns the mask keys that this node shares with the other helpers. It derives the keys for helpers with a higher
+/// index, and requests those of helpers with a lower index.
 async fn mask_keys(member: &Member, repair: &Repair) -> Result<BTreeMap<u16, Secret<32>>, v1::Error> {
     let mut keys = BTreeMap::new();
     for helper in repair.helpers() {
@@ -165,21 +168,21 @@ async fn ask_for_key(member: &Member, repair: &Repair, node: u16) -> Result<Secr
         receiver: repair.receiver().into(),
         helpers: named(repair),
     };
-    let asked = member
+    let response = member
         .peers
-        .ask_for_secret(node, peer_request::Kind::MaskKey(question), ANSWER);
-    let key = asked
+        .ask_for_secret(node, peer_request::Kind::MaskKey(question), MASK_KEY_TIMEOUT);
+    let key = response
         .await
         .ok()
         .and_then(|(_, key)| Secret::copy_from(key.expose()).ok());
     key.ok_or_else(|| error(Code::NoQuorum, format!("node {node} gave no mask key"), ""))
 }
 
-/// The helpers, as messages name them.
+/// Converts the helpers of a repair to their message form.
 pub(crate) fn named(repair: &Repair) -> Vec<v1::Helper> {
-    let named = |helper: &Helper| v1::Helper {
+    let to_message = |helper: &Helper| v1::Helper {
         node: helper.node.into(),
         boot_counter: helper.boot,
     };
-    repair.helpers().iter().map(named).collect()
+    repair.helpers().iter().map(to_message).collect()
 }

@@ -1,11 +1,11 @@
 //! Checks whether this node holds its own fragment of every version. After its disk was restored, or a snapshot
-//! replaced log entries, some fragments belong to no version any more and are erased. Others are missing: they are
-//! opened and stored while their sealing sessions live, and the other nodes give back the rest.
+//! replaced log entries, some fragments no longer belong to any version and are erased. Others are missing. Those are
+//! decrypted and stored if their sealing sessions still exist, and the other nodes repair the rest.
 
-use crate::fragments::{CheckFault, Dealt, News, OWN, UNPROVEN, own_keys, session_of, unproven_keys, version_of};
+use crate::fragments::{CheckFault, Dealt, FragmentEvent, OWN, UNPROVEN, own_key_prefix, session_of, unproven_key_prefix, version_of};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, Standing, lock};
-use crate::repair::{MissingFragment, Search};
+use crate::repair::{MissingFragment, RepairRun};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,27 +18,28 @@ use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, mpsc};
 
-/// Versions checked in one go, and the pause after them: the search must not slow down a node that starts.
-const PAGE: usize = 256;
-const PAUSE: Duration = Duration::from_millis(50);
+/// The number of versions that are checked in one batch.
+const VERSIONS_PER_BATCH: usize = 256;
+/// The pause after each batch, so that the scan does not slow down a node that is starting.
+const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// While fragments are missing or unproven, they are counted again this often: their versions may have been destroyed meanwhile.
-const COUNTED_EVERY: Duration = Duration::from_secs(600);
-/// If the others could not help, they are asked again after this pause, and then after twice as long each time,
-const ASKED_AGAIN: Duration = Duration::from_secs(5);
-/// up to this.
-const ASKED_AT_LEAST_EVERY: Duration = Duration::from_secs(60);
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(600);
+/// The initial delay before a failed repair is retried. It doubles with each retry.
+const REPAIR_RETRY_MIN: Duration = Duration::from_secs(5);
+/// The maximum delay before a failed repair is retried.
+const REPAIR_RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Fragments that the others are asked for before all are counted again. This bounds the memory of the list.
-const ASKED_MAX: usize = 65_536;
+/// The maximum number of fragments that are requested before all are counted again. This bounds the memory of the list.
+const REPAIR_LIST_MAX: usize = 65_536;
 
-/// Most versions that are told by name: one answer holds them, however long their paths are.
+/// The maximum number of versions that are reported by name. They fit in one response, however long their paths are.
 const NAMED_MAX: usize = 3_000;
 
-/// Versions, as last counted.
+/// The result of the last finished count of affected versions.
 #[derive(Default)]
 struct LatestCount {
     count: AtomicU64,
-    /// The first of them.
+    /// The first [`NAMED_MAX`] of the counted versions.
     named: Mutex<Vec<(SecretId, u64)>>,
 }
 
@@ -53,7 +54,7 @@ impl LatestCount {
     }
 }
 
-/// Versions found while counting.
+/// The affected versions that a running count has found so far.
 #[derive(Default)]
 struct CountInProgress {
     count: u64,
@@ -69,25 +70,27 @@ impl CountInProgress {
     }
 }
 
-/// What this node holds and lacks.
+/// Counts of the fragments that this node holds and lacks.
 #[derive(Default)]
 pub(crate) struct Holdings {
-    /// Versions that can be read.
+    /// The number of versions that can be read.
     all: AtomicU64,
     /// Versions whose fragment this node lacks.
     missing: LatestCount,
-    /// Versions of which it has a fragment that no commitment proves.
+    /// Versions for which this node has a fragment that no commitment proves.
     unproven: LatestCount,
-    /// Nodes that gave wrong parts; 0 if it is not known which one did.
+    /// Nodes that sent wrong parts during a repair. 0 stands for a node that could not be identified.
     liars: Mutex<BTreeSet<u16>>,
-    again: Notify,
-    /// How often a new count was requested, and one more than that when the last finished count began.
+    /// Wakes the background task for a new count.
+    recount: Notify,
+    /// How many times a new count was requested.
     requested: AtomicU64,
+    /// One more than the value of `requested` when the last finished count began.
     counted: AtomicU64,
 }
 
 impl Holdings {
-    /// How many fragments this node should have, how many it lacks, and how many are unproven.
+    /// Returns how many fragments this node should have, how many it lacks, and how many are unproven.
     pub(crate) fn counts(&self) -> [u64; 3] {
         [
             self.all.load(Ordering::Relaxed),
@@ -96,7 +99,8 @@ impl Holdings {
         ]
     }
 
-    /// The first versions whose fragment is missing, or unproven, by name; and the number of all.
+    /// Returns the paths of the first versions whose fragment is missing (or, with `unproven`, unproven), and the total
+    /// number of such versions.
     pub(crate) fn named(&self, member: &Member, unproven: bool) -> Result<v1::LostFragmentsReply, Fault> {
         let counted = if unproven { &self.unproven } else { &self.missing };
         let reader = member.store.reader();
@@ -104,7 +108,7 @@ impl Holdings {
         let named = lock(&counted.named).clone();
         let mut versions = Vec::with_capacity(named.len());
         for (id, version) in named {
-            // One that was destroyed since then lacks nothing any more.
+            // A version that was destroyed since the count no longer needs a fragment.
             if let Some(secret) = query::secret(&view, member.roster.first_tenant, id)?
                 && query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed)
             {
@@ -119,7 +123,7 @@ impl Holdings {
         })
     }
 
-    /// Counts a fragment that came back: this node lacked it, or had an unproven one.
+    /// Updates the counts for a repaired fragment, which was missing before or, if `unproven`, unproven.
     pub(crate) fn regained(&self, unproven: bool, proven: bool) {
         let before = if unproven { &self.unproven } else { &self.missing };
         before.count.fetch_sub(1, Ordering::Relaxed);
@@ -128,98 +132,99 @@ impl Holdings {
         }
     }
 
-    /// Remembers that a node gave wrong parts, and which one if that is known.
+    /// Records that a node sent wrong parts, and which node if that is known.
     pub(crate) fn blame(&self, node: Option<u16>) {
         lock(&self.liars).insert(node.unwrap_or_default());
     }
 
+    /// Returns the nodes that sent wrong parts during a repair.
     pub(crate) fn liars(&self) -> BTreeSet<u16> {
         lock(&self.liars).clone()
     }
 
-    /// Requests a new count, because a fragment could not be opened.
-    pub(crate) fn look_again(&self) {
+    /// Requests a new count, because a fragment could not be decrypted.
+    pub(crate) fn request_recount(&self) {
         self.requested.fetch_add(1, Ordering::SeqCst);
-        self.again.notify_one();
+        self.recount.notify_one();
     }
 
-    /// Whether a count is due or under way.
+    /// Returns whether a count is due or in progress.
     pub(crate) fn is_counting(&self) -> bool {
         self.counted.load(Ordering::SeqCst) <= self.requested.load(Ordering::SeqCst)
     }
 }
 
-/// Checks at the start, after a snapshot was taken over, and when a fragment could not be opened; has the others give back what is
-/// missing.
-pub(crate) async fn compare(member: Arc<Member>, news: mpsc::UnboundedSender<News>) {
+/// Checks this node's fragments at startup, after a snapshot was installed, and when a fragment could not be decrypted.
+/// Asks the other nodes to repair the missing ones.
+pub(crate) async fn compare(member: Arc<Member>, events: mpsc::UnboundedSender<FragmentEvent>) {
     let mut standing = member.standing.subscribe();
-    let mut pause = ASKED_AGAIN;
+    let mut pause = REPAIR_RETRY_MIN;
     // Unproven fragments may come from a helper that lied and no longer does: each start tries them once more.
     let mut prove = true;
-    // What was missing when the others last gave some back.
-    let mut before = u64::MAX;
+    // The number of missing fragments when the other nodes last repaired some.
+    let mut missing_before = u64::MAX;
     loop {
-        if let Err(fault) = erase_gone(&member.store, &member.local).await {
+        if let Err(fault) = erase_orphans(&member.store, &member.local).await {
             tracing::error!(%fault, "own fragments of versions that are gone cannot be erased");
         }
         let requested = member.holdings.requested.load(Ordering::SeqCst);
-        let wanted = count(&member, &news, prove).await.unwrap_or_else(|fault| {
+        let to_repair = count(&member, &events, prove).await.unwrap_or_else(|fault| {
             tracing::error!(%fault, "own fragments cannot be compared with the versions that there are");
             Vec::new()
         });
         member.holdings.counted.store(requested + 1, Ordering::SeqCst);
         let [_, missing, unproven] = member.holdings.counts();
         let serves = *standing.borrow() == Standing::Serving;
-        // If what came back was not stored, the disk is full: asking for it at once would not help.
-        if serves && !wanted.is_empty() && missing < before {
+        // If the repaired fragments were not stored, the disk is full, and asking again immediately would not help.
+        if serves && !to_repair.is_empty() && missing < missing_before {
             tracing::info!(missing, unproven, "asking the other nodes for lost fragments");
-            let (mut search, mut regained) = (Search::new(&member), 0);
-            for page in wanted.chunks(PAGE) {
-                regained += search.regain(&member, page, &news).await;
+            let (mut search, mut regained) = (RepairRun::new(&member), 0);
+            for page in to_repair.chunks(VERSIONS_PER_BATCH) {
+                regained += search.regain(&member, page, &events).await;
             }
             prove &= !search.answered;
             if regained > 0 {
-                (pause, before) = (ASKED_AGAIN, missing);
+                (pause, missing_before) = (REPAIR_RETRY_MIN, missing);
                 tracing::info!(regained, "the other nodes gave fragments back");
                 // They are on the disk soon, and then the count is right.
-                tokio::time::sleep(PAUSE * 4).await;
+                tokio::time::sleep(BATCH_PAUSE * 4).await;
                 continue;
             }
         }
-        before = u64::MAX;
-        let mut again = COUNTED_EVERY;
+        missing_before = u64::MAX;
+        let mut delay = RECOUNT_INTERVAL;
         if serves && missing > 0 {
-            again = pause;
-            pause = (pause * 2).min(ASKED_AT_LEAST_EVERY);
+            delay = pause;
+            pause = (pause * 2).min(REPAIR_RETRY_MAX);
         }
         tokio::select! {
             biased;
-            () = member.holdings.again.notified() => pause = ASKED_AGAIN,
+            () = member.holdings.recount.notified() => pause = REPAIR_RETRY_MIN,
             _ = standing.wait_for(|standing| *standing == Standing::Serving), if !serves && missing + unproven > 0 => {}
-            () = tokio::time::sleep(again), if missing + unproven > 0 => {}
+            () = tokio::time::sleep(delay), if missing + unproven > 0 => {}
         }
     }
 }
 
-/// Counts what this node holds and lacks. Fragments whose sealing sessions live are opened and stored; returns the others that are
-/// missing, and with `prove` also those that are unproven.
+/// Counts the fragments that this node holds and lacks. Fragments whose sealing sessions still exist are decrypted and
+/// stored. Returns the other missing ones, and with `prove` also the unproven ones.
 async fn count(
     member: &Member,
-    news: &mpsc::UnboundedSender<News>,
+    events: &mpsc::UnboundedSender<FragmentEvent>,
     prove: bool,
 ) -> Result<Vec<MissingFragment>, CheckFault> {
-    let (mut after, mut all, mut lacking) = (None, 0, Vec::new());
+    let (mut after, mut all, mut to_repair) = (None, 0, Vec::new());
     let (mut missing, mut unproven) = (CountInProgress::default(), CountInProgress::default());
     loop {
         let page = {
             let reader = member.store.reader();
-            query::all_versions(&ViewAdapter::new(&reader), after, PAGE)?
+            query::all_versions(&ViewAdapter::new(&reader), after, VERSIONS_PER_BATCH)?
         };
         let Some((last, ..)) = page.last() else {
             member.holdings.all.store(all, Ordering::Relaxed);
             member.holdings.missing.set(missing);
             member.holdings.unproven.set(unproven);
-            return Ok(lacking);
+            return Ok(to_repair);
         };
         after = Some(*last);
         let now_ms = member.shown.load().log_time_ms;
@@ -228,83 +233,83 @@ async fn count(
                 continue;
             }
             all += 1;
-            if holds(&member.local, secret, version)? {
+            if has_fragment(&member.local, secret, version)? {
                 continue;
             }
-            let found = {
+            let lookup = {
                 let reader = member.store.reader();
                 query::version(&ViewAdapter::new(&reader), secret, version)?
             };
-            let Some((record, _)) = found else { continue };
+            let Some((record, _)) = lookup else { continue };
             let epoch = member.epochs.get(record.epoch);
             let sealed_to_it = epoch.is_some_and(|epoch| epoch.roster.node(member.node).is_some());
             let opens = sealed_to_it && !state.unopenable.contains(&member.node.into());
             if opens && session_of(member, &record)?.is_some() {
                 let index = record.log_index;
                 // The receiver is gone only while the node stops.
-                let _ = news.send(News::Dealt(Dealt { index, secret, version }));
+                let _ = events.send(FragmentEvent::Dealt(Dealt { index, secret, version }));
                 continue;
             }
             let unproved = !member
                 .local
-                .scan(&unproven_keys(secret.bytes(), version), None, 1)?
+                .scan(&unproven_key_prefix(secret.bytes(), version), None, 1)?
                 .is_empty();
             if unproved {
                 unproven.add(secret, version);
-            } else if holds(&member.local, secret, version)? {
+            } else if has_fragment(&member.local, secret, version)? {
                 // Checked again: a session ends once all nodes have confirmed, and this node stores its fragment before
                 // it confirms.
                 continue;
             } else {
                 missing.add(secret, version);
             }
-            if lacking.len() < ASKED_MAX && (prove || !unproved) {
-                lacking.extend(MissingFragment::of(secret, &record, unproved));
+            if to_repair.len() < REPAIR_LIST_MAX && (prove || !unproved) {
+                to_repair.extend(MissingFragment::of(secret, &record, unproved));
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_PAUSE).await;
     }
 }
 
-/// Whether a version can still be read, so that this node should hold its fragment.
+/// Returns whether a version can still be read, so that this node should hold its fragment.
 pub fn is_readable(state: &VersionState, now_ms: u64) -> bool {
-    let over = state.expires_ms != 0 && state.expires_ms <= now_ms;
-    !(state.destroyed || state.author_at_fault || over)
+    let is_expired = state.expires_ms != 0 && state.expires_ms <= now_ms;
+    !(state.destroyed || state.author_at_fault || is_expired)
 }
 
-fn holds(local: &Local, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
-    Ok(!local.scan(&own_keys(secret.bytes(), version), None, 1)?.is_empty())
+fn has_fragment(local: &Local, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
+    Ok(!local.scan(&own_key_prefix(secret.bytes(), version), None, 1)?.is_empty())
 }
 
-/// Erases fragments of versions that no longer exist. The node may have stopped before it erased them, or have taken
-/// over a snapshot in place of the entries that removed the versions.
-async fn erase_gone(store: &Store, local: &Local) -> Result<(), StoreFault> {
+/// Erases fragments of versions that no longer exist. The node may have stopped before it erased them, or have
+/// installed a snapshot in place of the entries that removed the versions.
+async fn erase_orphans(store: &Store, local: &Local) -> Result<(), StoreFault> {
     for kind in [OWN, UNPROVEN] {
-        erase_gone_of(kind, store, local).await?;
+        erase_orphans_of_kind(kind, store, local).await?;
     }
     Ok(())
 }
 
-async fn erase_gone_of(kind: u8, store: &Store, local: &Local) -> Result<(), StoreFault> {
+async fn erase_orphans_of_kind(kind: u8, store: &Store, local: &Local) -> Result<(), StoreFault> {
     let mut after: Option<Vec<u8>> = None;
     loop {
-        let page = local.scan(&[kind], after.as_deref(), PAGE)?;
+        let page = local.scan(&[kind], after.as_deref(), VERSIONS_PER_BATCH)?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
-        let gone: Vec<LocalOp> = {
+        let deletions: Vec<LocalOp> = {
             let reader = store.reader();
             let view = ViewAdapter::new(&reader);
-            let is_gone = |key: &Vec<u8>| {
-                let of = version_of(key);
-                of.is_some_and(|(secret, version)| matches!(query::version(&view, secret, version), Ok(None)))
+            let is_orphan = |key: &Vec<u8>| {
+                let version_id = version_of(key);
+                version_id.is_some_and(|(secret, version)| matches!(query::version(&view, secret, version), Ok(None)))
             };
             let keys = page.into_iter().map(|(key, _)| key);
-            keys.filter(is_gone).map(LocalOp::Delete).collect()
+            keys.filter(is_orphan).map(LocalOp::Delete).collect()
         };
-        if !gone.is_empty() {
-            local.write(gone, Durability::Synced).await?;
+        if !deletions.is_empty() {
+            local.write(deletions, Durability::Synced).await?;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_PAUSE).await;
     }
 }
 
@@ -356,7 +361,7 @@ mod tests {
             ..Changes::default()
         };
         store.commit(changes, &[], Bytes::from_static(b"applied")).unwrap();
-        erase_gone(&store, &local).await.unwrap();
+        erase_orphans(&store, &local).await.unwrap();
         for key in [own_key, unproven_key] {
             assert!(local.get(&key(&there)).unwrap().is_some());
             assert!(local.get(&key(&gone)).unwrap().is_none());

@@ -1,16 +1,16 @@
-//! The machine under a member: its clocks and its randomness.
+//! The machine that a member runs on: its clocks and its randomness.
 
-/// See the module.
+/// The clocks and the source of randomness of the machine that a member runs on.
 pub trait Host: Send + Sync + 'static {
-    /// The wall clock, ms since 1970. It may be wrong, and jump.
+    /// Returns the wall-clock time in Unix milliseconds. It may be wrong, and it may jump.
     fn wall_ms(&self) -> u64;
 
-    /// Milliseconds since the machine booted, suspend included. Never goes back.
+    /// Returns the milliseconds since the machine booted, including suspend. This clock is monotonic.
     fn boot_ms(&self) -> u64;
 
-    /// Fills `bytes` at random.
+    /// Fills `bytes` with random data.
     ///
     /// # Errors
-    /// Why the machine gives no randomness.
+    /// Returns the reason if the machine provides no randomness.
     fn random(&self, bytes: &mut [u8]) -> Result<(), String>;
 }

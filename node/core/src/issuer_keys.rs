@@ -1,5 +1,5 @@
-//! The keys of platforms whose tokens let jobs in. This node fetches them, and reports what it sees through the log; a key
-//! counts while t nodes report it (`node/state/src/issuers.rs`).
+//! The signing keys of the OIDC issuers whose tokens jobs log in with. This node fetches them and reports them through
+//! the log. A key is trusted while t nodes report it (`node/state/src/issuers.rs`).
 
 use crate::machine::ViewAdapter;
 use crate::member::{Member, lock};
@@ -17,23 +17,24 @@ use symbolon_state::levels;
 use symbolon_wire::v1;
 use tokio::sync::Notify;
 
-/// How often the keys are fetched. Platforms publish a new one hours before they use it.
-const EVERY_MS: u64 = 5 * 60 * 1000;
-/// After a failure, and when tokens show unknown keys: at most so often. A login waits longer.
-const AGAIN_MS: u64 = 5 * 1000;
-/// A key that a platform publishes no more counts for this long: tokens that it signed last are still good, and some
-/// platforms show only a part of their keys at a time.
-const KEPT_MS: u64 = 10 * 60 * 1000;
-/// How often it looks whether something is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the keys are fetched. Issuers publish a new key hours before they use it.
+const FETCH_INTERVAL_MS: u64 = 5 * 60 * 1000;
+/// The minimum interval between fetches after a failure, or when tokens name unknown keys. A login waits longer than
+/// this.
+const REFETCH_INTERVAL_MS: u64 = 5 * 1000;
+/// How long a key stays trusted after its issuer stops publishing it. The last tokens that it signed are still valid,
+/// and some issuers publish only part of their keys at a time.
+const KEY_GRACE_PERIOD_MS: u64 = 10 * 60 * 1000;
+/// How often the task checks whether a fetch is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Fetches what platforms publish. The process that does so has no fragments.
+/// Fetches the key sets that OIDC issuers publish. The process that does the fetching holds no fragments.
 pub trait Platforms: Send + Sync + 'static {
-    /// The key set of the issuer with this URL; `inner` if its host may be on a private network.
+    /// Fetches the key set of the issuer with this URL. `inner` allows its host to be on a private network.
     fn keys<'a>(&'a self, url: &'a str, inner: bool) -> BoxFuture<'a, Result<Bytes, String>>;
 }
 
-/// Fetches nothing: for members whose operators bring the keys.
+/// A [`Platforms`] that fetches nothing, for members whose operators supply the keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPlatforms;
 
@@ -43,44 +44,44 @@ impl Platforms for NoPlatforms {
     }
 }
 
-/// What this node fetches and when.
-pub(crate) struct Fetching {
+/// The state of the task that fetches the keys of OIDC issuers.
+pub(crate) struct IssuerKeyFetcher {
     platforms: Arc<dyn Platforms>,
     seen: Mutex<HashMap<Bytes, IssuerState>>,
-    wanted: Notify,
+    fetch_requested: Notify,
 }
 
-/// One platform, as this boot of the node has seen it. Times are on the boot-time clock.
+/// This boot's fetch state for one issuer. Times are on the boot-time clock.
 #[derive(Default)]
 struct IssuerState {
-    /// Whether a task fetches its keys now.
-    asking: bool,
-    asked_ms: Option<u64>,
-    /// Why its keys could not be fetched last, if so.
+    /// Whether a task is fetching the issuer's keys now.
+    is_fetching: bool,
+    last_fetch_ms: Option<u64>,
+    /// The error of the last fetch, if it failed.
     fault: Option<v1::PlatformFault>,
-    /// A token showed a key that does not count yet.
-    wanted: bool,
-    /// When such a token was the reason last.
-    wanted_ms: Option<u64>,
-    /// When each key was published last.
+    /// Whether a token named a key that is not trusted yet.
+    fetch_requested: bool,
+    /// When such a token last caused a fetch.
+    last_requested_fetch_ms: Option<u64>,
+    /// The issuer's keys, each with the time at which it was last seen published.
     keys: Vec<(v1::IssuerKey, u64)>,
 }
 
 impl IssuerState {
     fn is_due(&self, now_ms: u64) -> bool {
         let past = |then: Option<u64>, every| then.is_none_or(|then| now_ms.saturating_sub(then) >= every);
-        past(self.asked_ms, if self.fault.is_some() { AGAIN_MS } else { EVERY_MS })
-            || self.wanted && past(self.wanted_ms, AGAIN_MS)
+        past(self.last_fetch_ms, if self.fault.is_some() { REFETCH_INTERVAL_MS } else { FETCH_INTERVAL_MS })
+            || self.fetch_requested && past(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
     }
 
-    /// Takes over what is published now, and returns the keys to report.
+    /// Merges the currently published keys into the state, and returns the keys to report.
     fn take(&mut self, published: Vec<v1::IssuerKey>, now_ms: u64) -> Vec<v1::IssuerKey> {
         self.keys
-            .retain(|(key, at_ms)| !published.contains(key) && now_ms.saturating_sub(*at_ms) < KEPT_MS);
+            .retain(|(key, at_ms)| !published.contains(key) && now_ms.saturating_sub(*at_ms) < KEY_GRACE_PERIOD_MS);
         self.keys.extend(published.into_iter().map(|key| (key, now_ms)));
         self.keys
-            .sort_unstable_by(|(one, _), (other, _)| (&one.id, &one.jwk).cmp(&(&other.id, &other.jwk)));
-        // The newest ones, if an issuer changes its keys all the time.
+            .sort_unstable_by(|(left, _), (right, _)| (&left.id, &left.jwk).cmp(&(&right.id, &right.jwk)));
+        // Keep only the newest keys if an issuer rotates them very often.
         while self.keys.len() > symbolon_wire::limits::ISSUER_KEYS_MAX {
             let oldest = self.keys.iter().enumerate().min_by_key(|(_, (_, at_ms))| *at_ms);
             let Some((oldest, _)) = oldest else { break };
@@ -90,69 +91,69 @@ impl IssuerState {
     }
 }
 
-impl Fetching {
+impl IssuerKeyFetcher {
     pub(crate) fn new(platforms: Arc<dyn Platforms>) -> Self {
         Self {
             platforms,
             seen: Mutex::default(),
-            wanted: Notify::new(),
+            fetch_requested: Notify::new(),
         }
     }
 
-    /// The platforms whose keys this node cannot fetch.
+    /// Returns the errors of the issuers whose keys this node cannot fetch.
     pub(crate) fn faults(&self) -> Vec<v1::PlatformFault> {
         let seen = lock(&self.seen);
         let mut faults: Vec<v1::PlatformFault> = seen.values().filter_map(|seen| seen.fault.clone()).collect();
-        faults.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        faults.sort_unstable_by(|left, right| left.name.cmp(&right.name));
         faults
     }
 
-    /// A token shows a key of this platform that does not count yet: looks for it soon.
-    pub(crate) fn want(&self, issuer: &Bytes) {
-        lock(&self.seen).entry(issuer.clone()).or_default().wanted = true;
-        self.wanted.notify_one();
+    /// Requests an early fetch, because a token names a key of this issuer that is not trusted yet.
+    pub(crate) fn request_fetch(&self, issuer: &Bytes) {
+        lock(&self.seen).entry(issuer.clone()).or_default().fetch_requested = true;
+        self.fetch_requested.notify_one();
     }
 }
 
-/// Fetches and reports, as long as the member runs.
+/// Fetches and reports issuer keys for as long as the member runs.
 pub(crate) async fn work(member: Arc<Member>) {
     loop {
-        // Whatever wakes it: nothing is fetched more often than it is due.
-        let _ = tokio::time::timeout(LOOK_EVERY, member.fetching.wanted.notified()).await;
+        // Whatever wakes the task, keys are fetched only when they are due.
+        let _ = tokio::time::timeout(POLL_INTERVAL, member.key_fetcher.fetch_requested.notified()).await;
         if member.shown.load().feature_level < levels::LOGINS || member.standing().refusal().is_some() {
             continue;
         }
-        let found = {
+        let all_issuers = {
             let reader = member.store.reader();
             issuers::all(&ViewAdapter::new(&reader))
         };
-        let found = match found {
-            Ok(found) => found,
+        let all_issuers = match all_issuers {
+            Ok(all_issuers) => all_issuers,
             Err(fault) => {
                 tracing::error!(%fault, "the platforms cannot be read");
                 continue;
             }
         };
-        let fetched: Vec<Issuer> = found
+        let fetched: Vec<Issuer> = all_issuers
             .into_iter()
-            .filter(|one| !one.removed && one.set.fetched)
+            .filter(|issuer| !issuer.removed && issuer.set.fetched)
             .collect();
-        lock(&member.fetching.seen).retain(|id, _| fetched.iter().any(|one| one.set.id == *id));
+        lock(&member.key_fetcher.seen).retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
         for issuer in fetched {
-            // A platform that does not answer must not delay the others.
+            // An issuer that does not answer must not delay the others.
             let member = Arc::clone(&member);
-            member.tasks.clone().spawn(async move { look(&member, &issuer).await });
+            member.tasks.clone().spawn(async move { refresh_issuer(&member, &issuer).await });
         }
     }
 }
 
-/// Fetches the keys of one platform if that is due, and reports them if they are not what this node reported last.
-async fn look(member: &Arc<Member>, issuer: &Issuer) {
-    let (fetching, id) = (&member.fetching, &issuer.set.id);
+/// Fetches the keys of one issuer if that is due, and reports them if they differ from this node's last report.
+async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
+    let (key_fetcher, id) = (&member.key_fetcher, &issuer.set.id);
     {
-        let mut all = lock(&fetching.seen);
+        let mut all = lock(&key_fetcher.seen);
         let seen = all.entry(id.clone()).or_insert_with(|| IssuerState {
-            // What an earlier boot reported counts on for a while.
+            // The keys that an earlier boot reported stay trusted for the grace period.
             keys: issuer
                 .seen_by(member.node)
                 .into_iter()
@@ -160,29 +161,29 @@ async fn look(member: &Arc<Member>, issuer: &Issuer) {
                 .collect(),
             ..IssuerState::default()
         });
-        if seen.asking || !seen.is_due(member.host.boot_ms()) {
+        if seen.is_fetching || !seen.is_due(member.host.boot_ms()) {
             return;
         }
-        seen.asking = true;
-        seen.asked_ms = Some(member.host.boot_ms());
-        if std::mem::take(&mut seen.wanted) {
-            seen.wanted_ms = seen.asked_ms;
+        seen.is_fetching = true;
+        seen.last_fetch_ms = Some(member.host.boot_ms());
+        if std::mem::take(&mut seen.fetch_requested) {
+            seen.last_requested_fetch_ms = seen.last_fetch_ms;
         }
     }
-    let published = fetching.platforms.keys(&issuer.set.url, issuer.set.inner).await;
+    let published = key_fetcher.platforms.keys(&issuer.set.url, issuer.set.inner).await;
     let published = published.and_then(|set| match keys::read(&set) {
-        // The platform has withdrawn all of them.
+        // The issuer has withdrawn all of its keys.
         Err(BadKeys::None(0)) => Ok(Vec::new()),
         read => read.map_err(|bad| bad.to_string()),
     });
     let fault = published.as_ref().err().map(|why| fault(issuer, why));
     let keys = {
-        let mut all = lock(&fetching.seen);
+        let mut all = lock(&key_fetcher.seen);
         let Some(seen) = all.get_mut(id) else { return };
-        seen.asking = false;
-        let is_mended = fault.is_none() && seen.fault.is_some();
+        seen.is_fetching = false;
+        let has_recovered = fault.is_none() && seen.fault.is_some();
         seen.fault = fault;
-        if is_mended {
+        if has_recovered {
             tracing::info!(platform = issuer.set.name, "its keys can be fetched again");
         }
         match published {
@@ -232,8 +233,8 @@ async fn report(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::IssuerKey>)
             why = refused.message,
             "its keys were not reported"
         );
-        // The next look does so.
-        if let Some(seen) = lock(&member.fetching.seen).get_mut(&issuer.set.id) {
+        // The next fetch reports them.
+        if let Some(seen) = lock(&member.key_fetcher.seen).get_mut(&issuer.set.id) {
             seen.fault = Some(fault(issuer, &refused.message));
         }
     }
@@ -255,26 +256,26 @@ mod tests {
         let mut seen = IssuerState::default();
         assert_eq!(seen.take(vec![key("a")], 0), [key("a")]);
         assert_eq!(seen.take(vec![key("b")], 60_000), [key("a"), key("b")]);
-        assert_eq!(seen.take(vec![key("b")], KEPT_MS - 1), [key("a"), key("b")]);
-        assert_eq!(seen.take(vec![key("b")], KEPT_MS), [key("b")]);
+        assert_eq!(seen.take(vec![key("b")], KEY_GRACE_PERIOD_MS - 1), [key("a"), key("b")]);
+        assert_eq!(seen.take(vec![key("b")], KEY_GRACE_PERIOD_MS), [key("b")]);
         // A platform that shows one key in turn keeps both.
-        assert_eq!(seen.take(vec![key("a")], KEPT_MS + 1), [key("a"), key("b")]);
+        assert_eq!(seen.take(vec![key("a")], KEY_GRACE_PERIOD_MS + 1), [key("a"), key("b")]);
     }
 
     #[test]
     fn an_unknown_key_is_looked_for_soon_but_not_with_each_token() {
         let mut seen = IssuerState {
-            asked_ms: Some(1_000),
+            last_fetch_ms: Some(1_000),
             ..IssuerState::default()
         };
         assert!(!seen.is_due(1_001));
-        seen.wanted = true;
+        seen.fetch_requested = true;
         assert!(seen.is_due(1_001));
-        seen.wanted_ms = Some(1_001);
-        assert!(!seen.is_due(1_000 + AGAIN_MS));
-        assert!(seen.is_due(1_001 + AGAIN_MS));
-        seen.wanted = false;
-        assert!(!seen.is_due(999 + EVERY_MS));
-        assert!(seen.is_due(1_000 + EVERY_MS));
+        seen.last_requested_fetch_ms = Some(1_001);
+        assert!(!seen.is_due(1_000 + REFETCH_INTERVAL_MS));
+        assert!(seen.is_due(1_001 + REFETCH_INTERVAL_MS));
+        seen.fetch_requested = false;
+        assert!(!seen.is_due(999 + FETCH_INTERVAL_MS));
+        assert!(seen.is_due(1_000 + FETCH_INTERVAL_MS));
     }
 }

@@ -1,9 +1,9 @@
-//! What a member of a cluster does: it takes part in consensus, keeps its fragments, decides requests, records each
-//! decision and releases.
+//! The logic of a cluster member: it takes part in consensus, stores its fragments, authorizes requests, records each
+//! decision in its audit log, and releases fragments.
 //!
-//! What it runs on is passed in: clocks and randomness ([`Host`]), the way to the other nodes ([`Peers`]), the store, and
-//! the signatures of its token ([`Parts`]). The daemon (`node/`) passes the machine's own, the simulation (`testing/simulation/`) those of
-//! a seed.
+//! The environment is passed in: clocks and randomness ([`Host`]), the connections to the other nodes ([`Peers`]), the
+//! store, and the signer of the HSM token ([`Parts`]). The daemon (`node/`) passes the real ones. The simulation
+//! (`testing/simulation/`) passes ones that are derived from a seed.
 #![forbid(unsafe_code)]
 
 mod after_boot;

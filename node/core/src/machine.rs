@@ -1,5 +1,5 @@
-//! The state machine that consensus drives: `state` on top of this node's store. What readers see of it is published
-//! batch by batch.
+//! The state machine that consensus drives: `state` on top of this node's store. The state is published to readers
+//! after each batch.
 
 use crate::changes::Changes;
 use crate::host::Host;
@@ -27,29 +27,29 @@ use tokio::sync::mpsc;
 /// A consistent view of the state for readers, replaced with each batch.
 #[derive(Clone)]
 pub struct Published {
-    /// Applied index.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// Log time there; 0 before the first entry.
+    /// The log time at that index, or 0 before the first entry.
     pub log_time_ms: u64,
-    /// The time that t nodes' clocks show together, by the newest readings in the log; log time until this process has applied
-    /// some.
+    /// The time that the clocks of t nodes agree on, according to the newest readings in the log. It equals log time
+    /// until this process has applied some readings.
     pub clocks_ms: u64,
-    /// Operators in force; none before the first entry.
+    /// The current operators, or `None` before the first entry.
     pub operators: Option<Arc<Operators>>,
-    /// Policies in force.
+    /// The current policies.
     pub policies: Arc<PolicySet>,
-    /// Their version.
+    /// The version of the current policies.
     pub policy_version: u64,
-    /// Feature level in force.
+    /// The current feature level.
     pub feature_level: u32,
-    /// Counts applied entries that a decision may depend on; a reader that finds another count before it sends decides
-    /// again.
+    /// The number of applied entries that can affect a decision. If it has changed by the time a response is sent, the
+    /// request is decided again.
     pub sensitive: u64,
     /// The nodes' keys of their current boots.
     pub boots: Arc<BTreeMap<u16, BootView>>,
     /// The nodes that operators declared lost.
     pub lost: Arc<BTreeSet<u16>>,
-    /// Version of the roster in force; none before the first entry.
+    /// The version of the current roster, or `None` before the first entry.
     pub roster_version: Option<u64>,
     /// The next roster, which not all of its nodes have signed.
     pub successor: Option<Arc<Successor>>,
@@ -75,7 +75,7 @@ impl Published {
 }
 
 impl Published {
-    /// The operators in force.
+    /// Returns the current operators, which are those of `roster` before the first entry.
     pub fn operators(&self, roster: &Roster) -> Arc<Operators> {
         self.operators
             .clone()
@@ -83,33 +83,37 @@ impl Published {
     }
 }
 
-/// Where readers find the newest [`Published`].
+/// A shared handle to the newest [`Published`] state.
 pub type PublishedHandle = Arc<ArcSwap<Published>>;
 
-/// An empty state, before anything is published.
+/// Returns a handle to an empty state, for use before anything is published.
 pub fn nothing_shown() -> PublishedHandle {
     Arc::new(ArcSwap::from_pointee(Published::empty()))
 }
 
-/// `state`'s machine, driven by consensus.
+/// The adapter through which consensus drives the state machine of the `state` crate.
 pub struct NodeMachine {
     epochs: Arc<Epochs>,
     provider: Arc<dyn Provider>,
     machine: Option<Machine>,
+    /// The state that is published at the end of the current batch.
     next: Published,
+    /// The state that readers currently see.
     shown: PublishedHandle,
     effects: mpsc::UnboundedSender<Effect>,
-    /// Takes changes that operators signed, for the audit log.
-    deeds: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
+    /// The channel for audit entries about applied changes, and the host whose clock timestamps them.
+    audit_sender: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
+    /// The effects of the current batch, which are sent once it is published.
     pending: Vec<Effect>,
     changes: Arc<Changes>,
-    /// The log index until which `changes` are complete, if an earlier member of this boot kept them.
+    /// The log index up to which `changes` is complete, if it was inherited from an earlier member of this boot.
     changes_until: Option<u64>,
+    /// The changes to secrets in the current batch.
     changed: Vec<v1::Change>,
 }
 
 impl NodeMachine {
-    /// A machine that has not applied or restored anything yet.
+    /// Creates a machine that has not applied or restored anything yet.
     pub fn new(
         epochs: Arc<Epochs>,
         provider: Arc<dyn Provider>,
@@ -123,7 +127,7 @@ impl NodeMachine {
             next: Published::empty(),
             shown,
             effects,
-            deeds: None,
+            audit_sender: None,
             pending: Vec::new(),
             changes: Arc::default(),
             changes_until: None,
@@ -131,24 +135,24 @@ impl NodeMachine {
         }
     }
 
-    /// Goes on with the changes that an earlier member of this boot has kept.
-    pub(crate) fn continuing(mut self, (changes, until): (Arc<Changes>, u64)) -> Self {
+    /// Continues with the recent changes that an earlier member of this boot has kept.
+    pub(crate) fn with_changes(mut self, (changes, until): (Arc<Changes>, u64)) -> Self {
         (self.changes, self.changes_until) = (changes, Some(until));
         self
     }
 
-    /// Also records changes that operators signed.
-    pub(crate) fn recording(mut self, deeds: mpsc::UnboundedSender<v1::AuditLeaf>, host: Arc<dyn Host>) -> Self {
-        self.deeds = Some((deeds, host));
+    /// Makes the machine send audit entries about applied changes to `audit_sender`.
+    pub(crate) fn with_audit_sender(mut self, audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>, host: Arc<dyn Host>) -> Self {
+        self.audit_sender = Some((audit_sender, host));
         self
     }
 
     /// Records the change that this entry made, if operators signed it.
     fn record(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
-        let Some(((deeds, host), operators)) = self.deeds.as_ref().zip(self.next.operators.as_ref()) else {
+        let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref()) else {
             return Ok(());
         };
-        let at = operator_actions::At {
+        let at = operator_actions::ChangeStamp {
             index: entry.index,
             log_time_ms: self.next.log_time_ms,
             local_time_ms: host.wall_ms(),
@@ -165,16 +169,17 @@ impl NodeMachine {
         };
         if let Some(leaf) = leaf {
             // The recorder runs until the node stops.
-            let _ = deeds.send(leaf);
+            let _ = audit_sender.send(leaf);
         }
         Ok(())
     }
 
-    /// The latest changes, for watches.
+    /// Returns the recent changes, for watches.
     pub(crate) fn changes(&self) -> Arc<Changes> {
         Arc::clone(&self.changes)
     }
 
+    /// Copies operators, policies, boots and roster data from `machine` into the state that is published next.
     fn refresh(&mut self, machine: &Machine) {
         self.next.operators = Some(Arc::clone(machine.operators()));
         self.next.policies = Arc::clone(machine.policies());
@@ -185,7 +190,8 @@ impl NodeMachine {
         self.next.successor = machine.successor().cloned().map(Arc::new);
     }
 
-    fn note(&mut self, entry: &Entry, effects: &[Effect]) {
+    /// Advances the applied index, and counts the entry if it can affect a decision.
+    fn track_entry(&mut self, entry: &Entry, effects: &[Effect]) {
         self.next.applied = entry.index;
         // A new version never invalidates a decision on an older one, nor does a confirmation or metadata. Time and
         // everything else may.
@@ -255,7 +261,7 @@ impl StateMachine for NodeMachine {
         };
         let by_operators = match Kind::from_number(entry.kind) {
             Some(Kind::Successor) => !applied.effects.is_empty(),
-            // The nodes sign these; the operators' roster was recorded when it came.
+            // The nodes sign these entries. The roster that the operators signed was recorded when it was applied.
             Some(Kind::SuccessorSigned) => false,
             _ => applied.effects.iter().any(by_operators),
         };
@@ -278,15 +284,15 @@ impl StateMachine for NodeMachine {
             }
         }
         self.machine = Some(machine);
-        self.note(&entry, &applied.effects);
+        self.track_entry(&entry, &applied.effects);
         let mark_snapshot = applied.effects.contains(&Effect::SnapshotMark);
         for effect in applied.effects {
             match effect {
                 Effect::Changed(change) => self.changed.push(change),
                 Effect::Audited(leaf) => {
-                    if let Some((deeds, host)) = &self.deeds {
+                    if let Some((audit_sender, host)) = &self.audit_sender {
                         // The recorder runs until the node stops.
-                        let _ = deeds.send(v1::AuditLeaf {
+                        let _ = audit_sender.send(v1::AuditLeaf {
                             local_time_ms: host.wall_ms(),
                             ..*leaf
                         });
@@ -304,9 +310,9 @@ impl StateMachine for NodeMachine {
     fn published(&mut self, _applied: u64) {
         // Stored before the state is published, so that a reader of the state finds all changes up to it; reported
         // after that.
-        let told = self.changes.keep(self.changed.drain(..));
+        let new_changes = self.changes.store_batch(self.changed.drain(..));
         self.shown.store(Arc::new(self.next.clone()));
-        self.changes.tell(told);
+        self.changes.notify(new_changes);
         for effect in self.pending.drain(..) {
             // The receiver is gone only while the node stops.
             let _ = self.effects.send(effect);
@@ -340,7 +346,7 @@ impl StateMachine for NodeMachine {
             self.changes.restart(index);
         }
         self.shown.store(Arc::new(self.next.clone()));
-        self.changes.tell_all();
+        self.changes.notify_all();
         Ok(())
     }
 
@@ -354,10 +360,11 @@ impl StateMachine for NodeMachine {
     }
 }
 
+/// Holds the store fault behind a failed read, because the `state` crate's error carries only its text.
 type FaultSlot = RefCell<Option<StoreFault>>;
 
-fn fatal(kept: &FaultSlot, fault: Fault) -> Fatal {
-    match (kept.borrow_mut().take(), fault) {
+fn fatal(slot: &FaultSlot, fault: Fault) -> Fatal {
+    match (slot.borrow_mut().take(), fault) {
         (Some(store), _) => Fatal::Store(store),
         (None, Fault::Broken { rule }) => Fatal::Inconsistent { what: rule },
         (None, fault @ Fault::NewerLevel { .. }) => Fatal::TooOld {
@@ -369,10 +376,11 @@ fn fatal(kept: &FaultSlot, fault: Fault) -> Fatal {
     }
 }
 
-fn keep<T>(kept: &FaultSlot, result: Result<T, StoreFault>) -> Result<T, Fault> {
+/// Converts a store fault to the `state` crate's error, and saves the original in the slot.
+fn stash_fault<T>(slot: &FaultSlot, result: Result<T, StoreFault>) -> Result<T, Fault> {
     result.map_err(|fault| {
         let what = fault.to_string();
-        *kept.borrow_mut() = Some(fault);
+        *slot.borrow_mut() = Some(fault);
         Fault::Read { what }
     })
 }
@@ -384,7 +392,7 @@ pub struct ViewAdapter<'a> {
 }
 
 impl<'a> ViewAdapter<'a> {
-    /// An adapter over `view`.
+    /// Creates an adapter over `view`.
     pub fn new(view: &'a dyn consensus::View) -> Self {
         Self {
             view,
@@ -397,6 +405,7 @@ impl<'a> ViewAdapter<'a> {
     }
 }
 
+/// Lets `state` read and write the records of the batch that is being applied.
 struct RecordsAdapter<'a> {
     records: &'a mut dyn consensus::RecordsMut,
     fault: FaultSlot,
@@ -412,15 +421,15 @@ macro_rules! view_through {
     ($adapter:ident, $field:ident) => {
         impl symbolon_state::View for $adapter<'_> {
             fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-                keep(&self.fault, self.$field.get(key))
+                stash_fault(&self.fault, self.$field.get(key))
             }
 
             fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Bytes)>, Fault> {
-                keep(&self.fault, self.$field.scan(prefix, after, limit))
+                stash_fault(&self.fault, self.$field.scan(prefix, after, limit))
             }
 
             fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, Fault> {
-                keep(&self.fault, self.$field.name_get(kind, parent, name))
+                stash_fault(&self.fault, self.$field.name_get(kind, parent, name))
             }
 
             fn names(
@@ -430,7 +439,7 @@ macro_rules! view_through {
                 after: Option<&[u8]>,
                 limit: usize,
             ) -> Result<Vec<(Vec<u8>, Bytes)>, Fault> {
-                keep(&self.fault, self.$field.names(kind, parent, after, limit))
+                stash_fault(&self.fault, self.$field.names(kind, parent, after, limit))
             }
         }
     };

@@ -1,21 +1,21 @@
-//! What the tasks of a running node share: its place in the roster, this boot's keys, its store, and whether it serves.
+//! The state that all tasks of a running node share: the roster, this boot's keys, the store, and the serving state.
 
-use crate::after_boot::UNANNOUNCED;
+use crate::after_boot::WAITING_FOR_BOOT_KEYS;
 use crate::anchor::Anchor;
 use crate::audit::NodeAudit;
 use crate::changes::Changes;
-use crate::copies::Copies;
+use crate::copies::DuplicateProcesses;
 use crate::cosign::AuditWitnessState;
 use crate::evidence::{Boots, VerifiedBootStatement};
 use crate::fences::Fences;
 use crate::holdings::Holdings;
 use crate::host::Host;
-use crate::issuer_keys::Fetching;
+use crate::issuer_keys::IssuerKeyFetcher;
 use crate::machine::{PublishedHandle, ViewAdapter};
 use crate::message_memory::Intake;
 use crate::newest_state;
 use crate::old_clients::OldClients;
-use crate::peers::{Peers, Silent, holder, number};
+use crate::peers::{Peers, SilenceFlag, holder, number};
 use crate::release::{Releases, broken};
 use crate::requests::Client;
 use crate::tasks::Tasks;
@@ -47,31 +47,31 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, watch};
 
-/// A log that has not moved for this long stands still, ms.
-const STILL_MS: u64 = 5_000;
+/// The log counts as stalled if it has not advanced for this many milliseconds.
+const LOG_STALLED_AFTER_MS: u64 = 5_000;
 
-/// Whether the node serves, and why not.
+/// The serving state of a node: either it serves requests, or the variant says why it does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// It has booted and waits: first for the other nodes to report how far the log has got, then for its own boot keys
-    /// in the log.
+    /// The node has booted and is waiting: first for the other nodes to report their log positions, then for its own
+    /// boot keys to appear in the log.
     Booting(String),
-    /// It serves.
+    /// The node serves requests.
     Serving,
-    /// Its token is gone: it has dropped its keys, releases nothing and takes no part in consensus.
+    /// The node's HSM token is unavailable. The node has dropped its keys, releases nothing and has left consensus.
     Sealed(String),
-    /// Other nodes contradict its log at this index.
+    /// Other nodes contradict this node's log at this index.
     Frozen(u64),
-    /// t other nodes signed another state than its own at this mark.
+    /// At the snapshot mark with this index, t other nodes signed a state that differs from this node's.
     Diverged(u64),
-    /// Its store failed.
+    /// The node's store has failed.
     Failed(String),
     /// Another boot of this node, with this counter, has replaced this one.
     Superseded(u64),
 }
 
 impl Standing {
-    /// One word for status displays.
+    /// Returns the state as one word, for status displays.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Booting(_) => "booting",
@@ -83,11 +83,11 @@ impl Standing {
         }
     }
 
-    /// Why, if it does not serve.
+    /// Returns the reason why the node does not serve, or an empty string if it serves.
     pub fn reason(&self) -> String {
         match self {
             Self::Serving => String::new(),
-            Self::Booting(why) | Self::Sealed(why) | Self::Failed(why) => why.clone(),
+            Self::Booting(reason) | Self::Sealed(reason) | Self::Failed(reason) => reason.clone(),
             Self::Frozen(index) => format!("contradicted by other nodes at log index {index}"),
             Self::Superseded(counter) => {
                 format!(
@@ -102,7 +102,7 @@ impl Standing {
         }
     }
 
-    /// The error code for requests that depend on the log, if they are refused.
+    /// Returns the error code for requests that depend on the log, or `None` if the node serves them.
     pub fn refusal(&self) -> Option<Code> {
         match self {
             Self::Booting(_) => Some(Code::Booting),
@@ -110,7 +110,7 @@ impl Standing {
         }
     }
 
-    /// The error code for all requests, if this process serves no more, or not until it thaws.
+    /// Returns the error code for all requests if this process has stopped serving, permanently or until it thaws.
     pub fn ended(&self) -> Option<Code> {
         match self {
             Self::Serving | Self::Booting(_) => None,
@@ -124,15 +124,15 @@ impl Standing {
 
 /// This boot's keys and their statement.
 pub struct Boot {
-    /// Signs as this boot.
+    /// Builds the statements that this boot signs.
     pub signer: Signer,
     /// The public half of `signing`.
     pub own_key: VerifyingKey,
-    /// Signs heads, ticks, confirmations, reply roots.
+    /// The private key that signs heads, clock readings, confirmations and reply roots.
     pub signing: Arc<dyn Sign + Send + Sync>,
-    /// Signs checkpoints.
+    /// The private key that signs audit log checkpoints.
     pub checkpoint: Arc<Ed25519SigningKey>,
-    /// The boot statement, certified by the token.
+    /// The boot statement, certified by the HSM token.
     pub statement: v1::BootKeys,
 }
 
@@ -153,171 +153,173 @@ pub struct Counters {
     pub malformed: AtomicU64,
     /// Groups of decisions that shared one sync and one signature.
     pub groups: AtomicU64,
-    /// Reads that this node was too far behind for.
+    /// Reads that failed because this node was too far behind.
     pub not_fresh: AtomicU64,
-    /// Dealings that it complained about.
+    /// Dealings that this node complained about.
     pub complaints: AtomicU64,
 }
 
-/// Adds one.
+/// Increments a counter.
 pub fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// What all tasks of the node share.
+/// A running cluster member: the state that all tasks of the node share.
 pub struct Member {
-    /// The roster in force.
+    /// The current roster.
     pub roster: Arc<Roster>,
-    /// All rosters until it.
+    /// All rosters, up to and including the current one.
     pub rosters: Arc<Rosters>,
-    /// All epochs until it, and who sits where.
+    /// All epochs up to the current one, with the seat of each node.
     pub(crate) epochs: Arc<Epochs>,
     /// This node's index.
     pub node: u16,
-    /// Signs with the token.
+    /// Signs with the node's identity key, which is in the HSM token.
     pub(crate) identity: Arc<dyn Sign + Send + Sync>,
-    /// How far the others had got when this boot was admitted, if an earlier member of it was.
+    /// The log position that the other nodes reported when this boot was admitted, if an earlier member of the same
+    /// boot was already admitted.
     pub(crate) bars: Option<Standpoint>,
-    /// Signatures and encryption.
+    /// The cryptographic provider for signatures and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
-    /// Signature checks that the messages of each other node may cause.
+    /// The rate limit, per node, on signature checks that messages from other nodes cause.
     pub(crate) checks: Allowance,
-    /// Refusals of strangers that may still be recorded.
+    /// The rate limit on recording denials of unregistered clients.
     pub(crate) strangers: Allowance,
-    /// Nodes that operators have given up: this boot does not wait for them.
+    /// Nodes that operators have given up on. This boot does not wait for them.
     pub(crate) lost: watch::Sender<BTreeSet<u16>>,
-    /// This boot.
+    /// The keys and the statement of this boot.
     pub boot: Boot,
-    /// The store.
+    /// The node's database.
     pub store: Arc<Store>,
     /// The node's local records.
     pub(crate) local: Local,
-    /// Its part in consensus.
+    /// This node's Raft instance.
     pub consensus: Consensus,
     /// Memory budgets for requests and large replies.
     pub intake: Intake,
-    /// Which boots of the other nodes it accepts messages from.
+    /// The newest known boot of each other node. Messages from older boots are rejected.
     pub fences: Arc<Fences>,
-    /// The other nodes.
+    /// The connections to the other nodes.
     pub(crate) peers: Arc<dyn Peers>,
-    /// Second processes with other nodes' keys.
-    pub(crate) copies: Copies,
-    /// What opens this node.
+    /// Recently rejected duplicate processes that use another node's keys.
+    pub(crate) copies: DuplicateProcesses,
+    /// Access to the operators' keys that unseal this node.
     pub(crate) unseal: Arc<dyn UnsealKeys>,
-    /// When this node's data was restored from a backup, ms since 1970; 0: never.
+    /// When this node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub(crate) restored_ms: u64,
+    /// The address at which others reach this node, according to its configuration.
     pub(crate) address: String,
-    /// Whether it sends no consensus messages.
-    pub(crate) silent: Silent,
-    /// The machine that it runs on.
+    /// While this flag is set, the node sends no consensus messages.
+    pub(crate) silent: SilenceFlag,
+    /// The clocks and randomness of the machine.
     pub(crate) host: Arc<dyn Host>,
-    /// Everything that it does in the background.
+    /// The member's background tasks.
     pub tasks: Tasks,
-    /// Decisions that wait for their audit records.
+    /// The queue of decisions that wait for their audit records.
     pub(crate) releases: Releases,
-    /// What it lies about.
+    /// The misbehavior that this node simulates in tests.
     #[cfg(feature = "sabotage")]
     pub(crate) malice: crate::sabotage::Malice,
-    /// Its audit log.
+    /// This node's audit log.
     pub(crate) audit: Arc<NodeAudit>,
-    /// What readers see of the state.
+    /// The newest state that is published to readers.
     pub shown: PublishedHandle,
-    /// The latest changes.
+    /// The most recent changes to secrets, for watches.
     pub(crate) changes: Arc<Changes>,
-    /// The number of waiting watches, by key.
+    /// The number of waiting watches, by client key.
     pub(crate) watchers: Arc<Watchers>,
-    /// Who waits for rights and for approvals.
+    /// The clients that wait for permission changes or for approvals.
     pub(crate) rights: crate::rights::Rights,
-    /// Keys of platforms.
-    pub(crate) fetching: Fetching,
-    /// Clients of old builds.
+    /// Fetches the signing keys of OIDC issuers.
+    pub(crate) key_fetcher: IssuerKeyFetcher,
+    /// Clients that recently connected with an outdated build.
     pub(crate) old_clients: OldClients,
-    /// Opens this node's fragments; gone when sealed.
+    /// Decrypts this node's fragments. It is empty while the node is sealed.
     pub(crate) holder: ArcSwapOption<Holder>,
-    /// Whether it serves.
+    /// The serving state, which tasks can subscribe to.
     pub standing: watch::Sender<Standing>,
-    /// Signals each confirmation applied, in the order in which writers began to wait.
+    /// Signals each applied fragment confirmation, in the order in which writers began to wait.
     pub(crate) confirmed: Notify,
-    /// The heads of all nodes, shared with the guard.
+    /// The signed log heads of all nodes, shared with the snapshot guard.
     pub(crate) heads: Arc<Mutex<Heads>>,
-    /// Signatures over snapshots, shared with the guard.
+    /// The collected snapshot signatures, shared with the snapshot guard.
     pub(crate) snapshots: Arc<Mutex<Collected>>,
-    /// Whether a member needs a snapshot that too few nodes vouch for, shared with the guard.
+    /// Whether a member needs a snapshot that too few nodes have signed. Shared with the snapshot guard.
     pub(crate) mark_wanted: Arc<AtomicBool>,
     /// Boot statements seen, including those that are not applied yet.
     pub(crate) boots_seen: Arc<Boots>,
-    /// What this node knows of all audit logs, its own included.
-    pub(crate) following: AuditWitnessState,
+    /// This node's state as a witness of all audit logs, including its own.
+    pub(crate) audit_witness: AuditWitnessState,
     /// Newest clock readings of all nodes.
     pub(crate) readings: Mutex<Readings>,
     /// The number of this boot's last clock reading. The log ignores a reading whose number is not higher.
     pub(crate) reading_sequence: AtomicU64,
-    /// Which fragments it has.
+    /// Counts of the fragments that this node holds and lacks.
     pub(crate) holdings: Holdings,
-    /// What hides its parts when it helps others to theirs.
+    /// The seed of the masks that hide this node's parts when it helps another node repair fragments.
     pub(crate) masks: MaskSeed,
-    /// For metrics.
+    /// Counters for metrics and status.
     pub counters: Counters,
-    /// Describes the token.
+    /// A description of the HSM token, for status.
     pub token: String,
-    /// When the log moved last, ms on the boot-time clock.
+    /// When the log last advanced, in milliseconds on the boot-time clock.
     pub moved_ms: AtomicU64,
-    /// The anchor that its replies are tied to.
+    /// The log index and chain value that this node's replies refer to.
     pub(crate) anchor: Anchor,
     /// The first message on every connection, encoded.
     pub hello: Bytes,
 }
 
-/// Locks a mutex whose holders do not panic half-way.
+/// Locks a mutex and ignores poisoning. Use it only for mutexes whose holders do not panic halfway through a change.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Member {
-    /// The node that leads, as far as this one knows.
+    /// Returns the current leader, as far as this node knows.
     pub fn leader(&self) -> Option<u16> {
         holder(&self.epochs, self.consensus.leader()?)
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Returns whether this node is the leader, as far as it knows.
     pub(crate) fn leads(&self) -> bool {
         self.leader() == Some(self.node)
     }
 
-    /// The number in Raft of `node`.
+    /// Returns the Raft ID of `node`, which is its seat.
     pub(crate) fn seat(&self, node: u16) -> u64 {
         number(&self.epochs, node)
     }
 
-    /// Drops the keys of its fragments and leaves consensus, because its token is gone.
-    pub async fn seal(&self, why: String) {
-        self.set_standing(Standing::Sealed(why));
+    /// Drops the keys that decrypt fragments and leaves consensus, because the HSM token is unavailable.
+    pub async fn seal(&self, reason: String) {
+        self.set_standing(Standing::Sealed(reason));
         self.holder.store(None);
         self.consensus.shutdown().await;
     }
 
-    /// The first entry of its audit log that is in the database.
+    /// Returns the index of the first audit entry that is still in the database.
     pub fn audit_kept_from(&self) -> u64 {
         self.audit.kept_from()
     }
 
-    /// Whether it serves, and why not.
+    /// Returns the node's serving state.
     pub fn standing(&self) -> Standing {
         self.standing.borrow().clone()
     }
 
-    /// Changes the standing; sealed, failed, diverged and superseded are final for this process, and frozen ends with
-    /// [`Self::thaw`].
+    /// Changes the serving state. Sealed, failed, diverged and superseded are final for this process, and frozen ends
+    /// only with [`Self::thaw`].
     pub(crate) fn set_standing(&self, standing: Standing) {
         self.standing.send_if_modified(|current| {
-            let stays = match current {
+            let is_final = match current {
                 Standing::Sealed(_) | Standing::Failed(_) | Standing::Diverged(_) | Standing::Superseded(_) => true,
                 Standing::Frozen(_) => {
                     matches!(standing, Standing::Serving | Standing::Booting(_) | Standing::Frozen(_))
                 }
                 Standing::Serving | Standing::Booting(_) => false,
             };
-            if stays || *current == standing {
+            if is_final || *current == standing {
                 return false;
             }
             self.silent.set(matches!(
@@ -329,12 +331,12 @@ impl Member {
         });
     }
 
-    /// Ends the frozen standing: the node's log is no longer contradicted.
+    /// Leaves the frozen state, because the node's log is no longer contradicted.
     pub(crate) fn thaw(&self) {
         let standing = if self.is_announced() {
             Standing::Serving
         } else {
-            Standing::Booting(UNANNOUNCED.to_owned())
+            Standing::Booting(WAITING_FOR_BOOT_KEYS.to_owned())
         };
         self.standing.send_if_modified(|current| {
             let frozen = matches!(current, Standing::Frozen(_));
@@ -346,42 +348,44 @@ impl Member {
         });
     }
 
-    /// Whether the log moves: the cluster logs clock readings every second, so one that stands still has no quorum behind it.
+    /// Returns whether the log is advancing. The cluster logs clock readings every second, so a stalled log means that
+    /// there is no quorum.
     pub fn log_moves(&self) -> bool {
         self.host
             .boot_ms()
             .saturating_sub(self.moved_ms.load(Ordering::Relaxed))
-            < STILL_MS
+            < LOG_STALLED_AFTER_MS
     }
 
-    /// How this node's clock differs from most others', if it releases nothing for that. Unknown while the log stands still.
+    /// Describes how this node's clock differs from the majority's, if the skew is so large that the node releases
+    /// nothing. Returns `None` while the log is stalled, because the skew is then unknown.
     pub(crate) fn clock_apart(&self) -> Option<String> {
         let clocks_ms = self.shown.load().clocks_ms;
         clock_apart(self.host.wall_ms(), clocks_ms).filter(|_| self.log_moves())
     }
 
-    /// Whether this boot's keys are in the log. Compares the key, not only the counter: a node whose disk was restored
-    /// counts the same boot twice.
+    /// Returns whether this boot's keys are in the log. Compares the key as well as the counter, because a node whose
+    /// disk was restored uses the same boot counter twice.
     pub(crate) fn is_announced(&self) -> bool {
         let shown = self.shown.load();
         let boot = shown.boots.get(&self.node);
         boot.is_some_and(|boot| boot.signing_key == self.boot.own_key)
     }
 
-    /// Verifies and keeps a boot statement; `None` if it is invalid.
-    pub(crate) fn keep_boot(&self, statement: &v1::BootKeys) -> Option<VerifiedBootStatement> {
+    /// Verifies and caches a boot statement. Returns `None` if it is invalid.
+    pub(crate) fn cache_boot(&self, statement: &v1::BootKeys) -> Option<VerifiedBootStatement> {
         self.boots_seen.keep(&self.roster, self.provider.as_ref(), statement)
     }
 
-    /// Keeps the statement of a node's newest logged boot, which the node may not have sent here: heads are passed on
-    /// with it.
-    pub(crate) fn keep_logged_boot(&self, node: u16) {
+    /// Caches the statement of a node's newest logged boot. The node may not have sent it here, and it is needed to
+    /// forward that node's heads.
+    pub(crate) fn cache_logged_boot(&self, node: u16) {
         if let Some(statement) = self.logged_boot(node) {
-            self.keep_boot(&statement);
+            self.cache_boot(&statement);
         }
     }
 
-    /// The statement of a node's newest logged boot.
+    /// Returns the statement of a node's newest logged boot.
     pub(crate) fn logged_boot(&self, node: u16) -> Option<v1::BootKeys> {
         let reader = self.store.reader();
         query::newest_boot(&ViewAdapter::new(&reader), node).unwrap_or_else(|fault| {
@@ -390,20 +394,20 @@ impl Member {
         })
     }
 
-    /// The signing key of a node's boot, from the log, a connection or gossip.
+    /// Returns the signing key of a node's boot, as known from the log, a connection or gossip.
     pub(crate) fn signing_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
         let logged = self.logged_key(node, counter);
         logged.or_else(|| self.boots_seen.signing_key(node, counter))
     }
 
-    /// The key of a node's newest logged boot, if that boot has this counter.
+    /// Returns the signing key of a node's newest logged boot, if that boot has this counter.
     pub(crate) fn logged_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
         let applied = self.shown.load();
         let boot = applied.boots.get(&node).filter(|boot| boot.counter == counter);
         boot.map(|boot| boot.signing_key.clone())
     }
 
-    /// The checkpoint key of a node's boot, from the log, a connection or gossip.
+    /// Returns the checkpoint key of a node's boot, as known from the log, a connection or gossip.
     pub(crate) fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
         let applied = self.shown.load();
         let applied = applied.boots.get(&node).filter(|boot| boot.counter == counter);
@@ -412,10 +416,10 @@ impl Member {
             .unwrap_or_else(|| self.boots_seen.checkpoint_key(node, counter))
     }
 
-    /// Nodes that signed two histories, of the replicated log or of their audit logs.
+    /// Returns the nodes that signed two conflicting histories, of the replicated log or of their audit logs.
     pub(crate) fn excluded(&self) -> BTreeSet<u16> {
         let heads: BTreeSet<u16> = lock(&self.heads).excluded().collect();
-        heads.into_iter().chain(self.following.forked()).collect()
+        heads.into_iter().chain(self.audit_witness.forked()).collect()
     }
 
     /// Returns whether this node has applied the entry that declares it lost, or replaces it.
@@ -423,30 +427,30 @@ impl Member {
         self.is_lost(self.node)
     }
 
-    /// Whether `node` is excluded, or was declared lost.
+    /// Returns whether `node` signed two conflicting histories or was declared lost.
     pub fn is_excluded(&self, node: u16) -> bool {
-        lock(&self.heads).is_excluded(node) || self.following.is_forked(node) || self.is_lost(node)
+        lock(&self.heads).is_excluded(node) || self.audit_witness.is_forked(node) || self.is_lost(node)
     }
 
-    /// Whether operators declared `node` lost.
+    /// Returns whether operators declared `node` lost.
     pub(crate) fn is_lost(&self, node: u16) -> bool {
         self.shown.load().lost.contains(&node)
     }
 
-    /// The log index, with its chain value, that replies at this state are tied to.
+    /// Returns the log index and chain value that replies refer to when the applied index is `applied`.
     pub(crate) fn anchor(&self, applied: u64) -> Result<(u64, Hash), StoreFault> {
         self.anchor.at(applied, |index| self.consensus.chain_at(index))
     }
 
-    /// Who asks, by the newest state.
+    /// Looks up the principal behind `client` in the newest state.
     pub(crate) fn caller(&self, client: &Client) -> Result<Option<Caller>, v1::Error> {
         let login = client.login.load();
-        let found = self.on_scene(|scene, _| Caller::find(scene, &client.key, login.as_deref()));
-        found?.map_err(broken)
+        let lookup = self.with_scene(|scene, _| Caller::find(scene, &client.key, login.as_deref()));
+        lookup?.map_err(broken)
     }
 
-    /// Runs `decide` on the newest state.
-    pub(crate) fn on_scene<T>(&self, decide: impl FnOnce(&Scene<'_>, u64) -> T) -> Result<T, v1::Error> {
+    /// Runs `decide` on the newest state. Its second argument is [`crate::machine::Published::sensitive`].
+    pub(crate) fn with_scene<T>(&self, decide: impl FnOnce(&Scene<'_>, u64) -> T) -> Result<T, v1::Error> {
         let mut salt = [0; 16];
         self.host.random(&mut salt).map_err(|reason| {
             let message = format!("the operating system gives no randomness: {reason}");
@@ -469,7 +473,7 @@ impl Member {
     }
 }
 
-/// The error for a key that belongs to no live principal.
+/// Returns the error for a key that belongs to no live principal.
 pub(crate) fn unknown_key() -> v1::Error {
     error(
         Code::UnknownKey,
@@ -478,7 +482,7 @@ pub(crate) fn unknown_key() -> v1::Error {
     )
 }
 
-/// An error for the wire.
+/// Builds a protocol error. `next` tells the user what to do next.
 pub fn error(code: Code, message: impl Into<String>, next: impl Into<String>) -> v1::Error {
     v1::Error {
         code: code as u32,

@@ -1,5 +1,5 @@
-//! Bounds the memory of messages that have not arrived whole, and of large answers that clients have not taken yet.
-//! Each kind of sender has a budget of bytes. What exceeds it is refused, or waits if it has cost nothing so far.
+//! Bounds the memory used by partially received messages, and by large responses that clients have not read yet. Each
+//! kind of sender has a budget of bytes. A message that exceeds it is rejected, or waits if it has cost nothing so far.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,25 +8,25 @@ use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::roster::Roster;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes of requests by keys that nobody has registered.
+/// The budget for requests from all unregistered keys together.
 const STRANGERS_BYTES: usize = 8 * 1024 * 1024;
-/// Bytes of requests by registered keys.
+/// The budget for requests from all registered keys together.
 const CLIENTS_BYTES: usize = 64 * 1024 * 1024;
-/// Bytes of requests on one connection of a registered key: 14 writes of the largest value, so that one client cannot
-/// use up the shared budget.
+/// The budget for requests on one connection of a registered key: 14 writes of the largest value, so that one client
+/// cannot use up the shared budget.
 const CLIENT_BYTES: usize = 16 * 1024 * 1024;
 /// Replies with longer ciphertexts count as large.
-const LARGE_FROM: usize = 128 * 1024;
-/// Bytes of large replies on one connection, from the decision until the client has taken them.
+const LARGE_REPLY_THRESHOLD: usize = 128 * 1024;
+/// The budget for large replies on one connection, from the decision until the client has read them.
 const LARGE_CLIENT_BYTES: usize = 8 * 1024 * 1024;
-/// The same for all connections together.
+/// The budget for large replies on all connections together.
 const LARGE_BYTES: usize = 64 * 1024 * 1024;
-/// A read of a large value waits at most this long for room.
+/// The longest time that a read of a large value waits for budget.
 const LARGE_WAIT: Duration = Duration::from_secs(5);
-/// Bytes of messages by one other node.
+/// The budget for messages from one other node.
 const PEER_BYTES: usize = 8 * PEER_FRAME_BYTES_MAX;
 
-/// The budgets.
+/// The node's memory budgets for incoming messages and large replies.
 pub struct Intake {
     strangers: Arc<Semaphore>,
     clients: Arc<Semaphore>,
@@ -34,21 +34,21 @@ pub struct Intake {
     large: Arc<Semaphore>,
 }
 
-/// Why nothing arrived.
+/// The reason why a message was not received, or memory was not reserved for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotArrived {
-    /// Larger than any message.
+    /// The message exceeds the maximum size.
     TooLarge,
-    /// Not whole in time.
+    /// The message did not arrive completely in time.
     Late,
     /// The budget is used up.
     Full,
-    /// The sender went away.
+    /// The sender disconnected.
     Gone,
 }
 
 impl Intake {
-    /// The budgets of a member.
+    /// Creates the budgets for a member of this roster.
     pub fn new(roster: &Roster) -> Self {
         let budget = |bytes| Arc::new(Semaphore::new(bytes));
         Self {
@@ -63,32 +63,32 @@ impl Intake {
         }
     }
 
-    /// The budgets of a registered client's connection.
+    /// Returns the budgets of a registered client's connection.
     pub fn of_client(&self, room: &Room) -> Budgets {
         Budgets(vec![Arc::clone(&room.requests), Arc::clone(&self.clients)])
     }
 
-    /// The budget of all strangers.
+    /// Returns the budget that all unregistered clients share.
     pub fn of_strangers(&self) -> Budgets {
         Budgets(vec![Arc::clone(&self.strangers)])
     }
 
-    /// The budget of another node.
+    /// Returns the budget of another node.
     pub fn of_peer(&self, node: u16) -> Option<Budgets> {
         self.peers.get(&node).map(|budget| Budgets(vec![Arc::clone(budget)]))
     }
 
-    /// Reserves room for a reply with a ciphertext of `bytes` bytes. Waits until clients have taken other replies, on
-    /// this connection and on all.
+    /// Reserves memory for a reply with a ciphertext of `bytes` bytes. Waits until clients have read enough other
+    /// replies, both on this connection and overall.
     pub async fn room_for_reply(&self, room: &Room, bytes: usize) -> Result<LargeReply, NotArrived> {
         let permits = u32::try_from(bytes).map_err(|_| NotArrived::TooLarge)?;
         // The connection's budget first: a reply that waits for it holds nothing of the shared one.
         let waiting = async {
-            let own = Arc::clone(&room.replies).acquire_many_owned(permits).await.ok()?;
-            let of_all = Arc::clone(&self.large).acquire_many_owned(permits).await.ok()?;
+            let connection_permit = Arc::clone(&room.replies).acquire_many_owned(permits).await.ok()?;
+            let shared_permit = Arc::clone(&self.large).acquire_many_owned(permits).await.ok()?;
             Some(LargeReply {
                 bytes,
-                _held: [own, of_all],
+                _held: [connection_permit, shared_permit],
             })
         };
         match tokio::time::timeout(LARGE_WAIT, waiting).await {
@@ -98,7 +98,7 @@ impl Intake {
     }
 }
 
-/// What one client connection may occupy.
+/// The memory budgets of one client connection.
 #[derive(Debug)]
 pub struct Room {
     requests: Arc<Semaphore>,
@@ -114,13 +114,13 @@ impl Default for Room {
     }
 }
 
-/// Whether a reply with a ciphertext of `bytes` bytes must reserve room; shorter ones are bounded by the number of
-/// streams.
+/// Returns whether a reply with a ciphertext of `bytes` bytes must reserve memory. Shorter replies are bounded by the
+/// number of streams.
 pub fn is_large(bytes: usize) -> bool {
-    bytes > LARGE_FROM
+    bytes > LARGE_REPLY_THRESHOLD
 }
 
-/// Room that one large reply takes until it is dropped.
+/// The memory reservation of one large reply, which is released on drop.
 #[derive(Debug)]
 pub struct LargeReply {
     /// Size of the ciphertext.
@@ -133,16 +133,16 @@ pub struct LargeReply {
 pub struct Budgets(Vec<Arc<Semaphore>>);
 
 impl Budgets {
-    /// Takes `bytes` more from each budget, and adds them to what the message holds.
+    /// Reserves `bytes` more from each budget, and adds the permits to `held`.
     ///
     /// # Errors
     /// [`NotArrived::Full`].
     pub fn take(&self, bytes: usize, held: &mut Vec<OwnedSemaphorePermit>) -> Result<(), NotArrived> {
         let permits = u32::try_from(bytes).map_err(|_| NotArrived::TooLarge)?;
-        for (place, budget) in self.0.iter().enumerate() {
+        for (position, budget) in self.0.iter().enumerate() {
             let permit = Arc::clone(budget).try_acquire_many_owned(permits);
             let permit = permit.map_err(|_| NotArrived::Full)?;
-            match held.get_mut(place) {
+            match held.get_mut(position) {
                 Some(held) => held.merge(permit),
                 None => held.push(permit),
             }
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    /// How many bytes of never-ending requests a connection may send, in chunks as they come from the network.
+    /// Returns how many bytes of never-ending requests a connection may send, in chunks as they come from the network.
     fn endless(budgets: &Budgets, held: &mut Vec<OwnedSemaphorePermit>) -> usize {
         const CHUNK: usize = 1024;
         let mut sent = 0;
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(refused, NotArrived::Full);
         assert_eq!(held.len(), LARGE_CLIENT_BYTES / CIPHERTEXT_BYTES_MAX);
         assert!(intake.room_for_reply(&other, CIPHERTEXT_BYTES_MAX).await.is_ok());
-        assert!(!is_large(LARGE_FROM) && is_large(CIPHERTEXT_BYTES_MAX));
+        assert!(!is_large(LARGE_REPLY_THRESHOLD) && is_large(CIPHERTEXT_BYTES_MAX));
         held.pop();
         assert!(intake.room_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await.is_ok());
     }

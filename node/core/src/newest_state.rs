@@ -1,4 +1,4 @@
-//! The state that a node decides on.
+//! A consistent view of the newest state, on which a node decides requests.
 
 use crate::machine::{Published, PublishedHandle};
 use crate::member::error;
@@ -8,16 +8,17 @@ use std::time::{Duration, Instant};
 use symbolon_store::{Store, StoreView};
 use symbolon_wire::{Code, v1};
 
-/// Records may be ahead of the published state for a moment, as long as a thread waits for its turn; longer only while
-/// a snapshot replaces the state.
-const PUBLISHED_WITHIN: Duration = Duration::from_millis(20);
+/// How long to wait for the published state to catch up with the records. The records are normally ahead only while a
+/// thread waits to be scheduled, and longer only while a snapshot replaces the state.
+const PUBLISH_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// The newest state: policies and records of the same index. Otherwise older policies would decide about newer records.
+/// Returns the newest published state and a view of the records at the same index. Otherwise older policies would
+/// decide about newer records.
 pub(crate) fn newest<'a>(
     shown: &PublishedHandle,
     store: &'a Store,
 ) -> Result<(Guard<Arc<Published>>, StoreView<'a>), v1::Error> {
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         let (published, reader) = (shown.load(), store.reader());
         let applied = reader.applied_index().map_err(|fault| {
@@ -27,7 +28,7 @@ pub(crate) fn newest<'a>(
         if applied == published.applied {
             return Ok((published, reader));
         }
-        if begun.elapsed() > PUBLISHED_WITHIN {
+        if start.elapsed() > PUBLISH_TIMEOUT {
             return Err(error(
                 Code::NotFresh,
                 "the node is taking over another state",
@@ -83,7 +84,7 @@ mod tests {
         commit(&store, 6);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                std::thread::sleep(PUBLISHED_WITHIN / 4);
+                std::thread::sleep(PUBLISH_TIMEOUT / 4);
                 publish(&shown, 6);
             });
             // On a busy machine the other thread may come too late for the first decisions.

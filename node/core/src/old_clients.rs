@@ -1,4 +1,5 @@
-//! Clients whose builds know older formats than this one: operators see whom a change of the cluster would leave old.
+//! Tracks clients whose builds know only older formats, so that operators can see which clients a change of the cluster
+//! would leave behind.
 
 use crate::machine::ViewAdapter;
 use crate::member::{Member, lock};
@@ -10,17 +11,17 @@ use symbolon_state::{Fault, query};
 use symbolon_wire::CLIENT_FORMATS;
 use tokio::time::Instant;
 
-/// A client that has not come with an old build for this long does not count any more.
+/// A client is forgotten if it has not connected with an old build for this long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// Keys that are remembered: more than anybody looks through.
+/// The maximum number of keys that are remembered, which is more than anybody would review.
 const KEYS_MAX: usize = 4_096;
 
-/// Registered keys that came with an old build since this node booted, and when each did last.
+/// The registered keys that have connected with an old build since this node booted, and when each last did.
 #[derive(Default)]
 pub(crate) struct OldClients(Mutex<BTreeMap<Hash, Instant>>);
 
 impl OldClients {
-    /// Notes a request of this key from a build that knows `formats`.
+    /// Records a request of this key from a build that knows `formats`, if that build is outdated.
     pub(crate) fn note(&self, client_key: &Hash, formats: u32) {
         if formats >= CLIENT_FORMATS {
             return;
@@ -41,7 +42,7 @@ impl OldClients {
         self.keys().len()
     }
 
-    /// The principals that have these keys now.
+    /// Returns the names of the principals that currently own these keys.
     pub(crate) fn names(&self, member: &Member) -> Result<Vec<String>, Fault> {
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);

@@ -1,5 +1,5 @@
-//! Entries that a node adds to its audit log afterwards: changes of secrets and operators' changes, once they are applied,
-//! and the unsealing of the node. A sealed node has no audit log open.
+//! Entries that a node adds to its audit log after the event: changes to secrets and changes by operators, once they
+//! are applied, and the unsealing of the node, because a sealed node has no audit log open.
 
 use crate::audit::Urgency;
 use crate::member::Member;
@@ -18,54 +18,56 @@ use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{audit, ids::PrincipalId};
 use tokio::sync::mpsc;
 
-/// Bytes of one text, and of all signers' names, in an entry.
+/// The maximum size of one text field in an audit entry.
 const TEXT_BYTES_MAX: usize = 1024;
+/// The maximum size of all signers' names in an audit entry.
 const SIGNERS_BYTES_MAX: usize = 3 * 1024;
 
 /// Pause before an entry that the audit log refused is tried again.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Most entries that share one sync.
+/// The maximum number of entries that share one sync.
 const BATCH_MAX: usize = 1_024;
 /// Pause after a batch that was not full, so that a stream of writes causes few appends.
 const BATCH_PAUSE: Duration = Duration::from_millis(30);
 /// Random bytes in each entry, which keep others from guessing it from its hash.
 const SALT_BYTES: usize = 16;
 
-/// Actions that wait for the audit log. A member that ends leaves them to the next one of its boot.
+/// The queue of entries that wait to be written to the audit log. A member that stops leaves it to the next member of
+/// the same boot.
 #[derive(Clone)]
 pub struct Deeds(Arc<tokio::sync::Mutex<Queue>>);
 
 struct Queue {
-    came: mpsc::UnboundedReceiver<v1::AuditLeaf>,
-    /// Those that are being written.
+    receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>,
+    /// The entries that are being written.
     batch: Vec<v1::AuditLeaf>,
 }
 
 impl Deeds {
-    /// Those that come this way.
+    /// Creates a queue that takes its entries from `receiver`.
     #[must_use]
-    pub fn new(came: mpsc::UnboundedReceiver<v1::AuditLeaf>) -> Self {
+    pub fn new(receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>) -> Self {
         Self(Arc::new(tokio::sync::Mutex::new(Queue {
-            came,
+            receiver,
             batch: Vec::new(),
         })))
     }
 }
 
-/// Records each action, as long as the node runs.
-pub(crate) async fn work(member: Arc<Member>, Deeds(deeds): Deeds) {
-    let mut deeds = deeds.lock_owned().await;
-    let Queue { came, batch } = &mut *deeds;
-    while !batch.is_empty() || came.recv_many(batch, BATCH_MAX).await > 0 {
-        // Plain writes are no news for approvers and `notify`.
-        let is_news = |deed: &v1::AuditLeaf| deed.version == 0 || !deed.policies.is_empty();
-        let (has_news, was_full) = (batch.iter().any(is_news), batch.len() == BATCH_MAX);
+/// Writes the queued entries to the audit log, for as long as the node runs.
+pub(crate) async fn work(member: Arc<Member>, Deeds(queue): Deeds) {
+    let mut queue = queue.lock_owned().await;
+    let Queue { receiver, batch } = &mut *queue;
+    while !batch.is_empty() || receiver.recv_many(batch, BATCH_MAX).await > 0 {
+        // Approvers and `notify` are not interested in plain writes.
+        let is_notable = |entry: &v1::AuditLeaf| entry.version == 0 || !entry.policies.is_empty();
+        let (has_notable, was_full) = (batch.iter().any(is_notable), batch.len() == BATCH_MAX);
         // Several plain writes suggest that more will follow, whose sync these entries can share.
-        let can_wait = batch.len() > 1 && !has_news && !was_full;
+        let can_wait = batch.len() > 1 && !has_notable && !was_full;
         record(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
         batch.clear();
-        if has_news {
+        if has_notable {
             member.rights.announce();
         }
         if !was_full {
@@ -82,7 +84,7 @@ async fn record(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
         if !std::mem::replace(&mut is_reported, true) {
             tracing::error!(reason, "changes wait for the audit log");
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -114,21 +116,22 @@ async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> R
     appended.map(|_| ()).map_err(|failed| failed.reason)
 }
 
-/// Log index and log time of a change.
+/// The log index and the times at which a change was applied.
 #[derive(Clone, Copy)]
-pub(crate) struct At {
+pub(crate) struct ChangeStamp {
     pub(crate) index: u64,
     pub(crate) log_time_ms: u64,
-    /// This node's clock.
+    /// The time on this node's wall clock.
     pub(crate) local_time_ms: u64,
 }
 
-/// The entry for a change that `operators` or an approver signed and the cluster accepted; `None` for commands of other principals.
+/// Builds the audit entry for a change that `operators` or an approver signed and the cluster accepted. Returns `None`
+/// for commands of other principals.
 pub(crate) fn change(
     command: &ParsedCommand,
     (operators, policies): (&Operators, &PolicySet),
     view: &impl View,
-    at: At,
+    at: ChangeStamp,
 ) -> Result<Option<v1::AuditLeaf>, Fault> {
     let name = |id: &Bytes| query::principal_name(view, id);
     let (action, resource, purpose) = match &command.payload {
@@ -137,26 +140,26 @@ pub(crate) fn change(
             format!("policies/{}", set.previous + 1),
             crate::policy_changes::describe(policies, &set.sources),
         ),
-        Payload::Register(one) => {
-            let groups = one.groups.join(", ");
-            let what = format!("owner {}; groups {groups}; until {}", one.owner, date(one.expires_ms));
-            ("registerAgent", one.name.clone(), what)
+        Payload::Register(registration) => {
+            let groups = registration.groups.join(", ");
+            let details = format!("owner {}; groups {groups}; until {}", registration.owner, date(registration.expires_ms));
+            ("registerAgent", registration.name.clone(), details)
         }
         Payload::Invite(invite) => {
-            let one = invite.register.clone().unwrap_or_default();
-            let groups = one.groups.join(", ");
-            let (until, expires) = (date(invite.until_ms), date(one.expires_ms));
-            let what = format!(
+            let registration = invite.register.clone().unwrap_or_default();
+            let groups = registration.groups.join(", ");
+            let (until, expires) = (date(invite.until_ms), date(registration.expires_ms));
+            let details = format!(
                 "owner {}; groups {groups}; until {expires}; joins until {until}",
-                one.owner
+                registration.owner
             );
-            ("inviteAgent", one.name, what)
+            ("inviteAgent", registration.name, details)
         }
-        Payload::Remove(one) => ("removeAgent", name(&one.id)?, String::new()),
-        Payload::Rekey(one) => ("changeAgent", name(&one.id)?, "new keys".to_owned()),
-        Payload::Suspend(one) => ("suspendAgent", name(&one.id)?, String::new()),
-        Payload::Limit(one) => {
-            let limit = one.suspension.clone().unwrap_or_default();
+        Payload::Remove(removal) => ("removeAgent", name(&removal.id)?, String::new()),
+        Payload::Rekey(rekey) => ("changeAgent", name(&rekey.id)?, "new keys".to_owned()),
+        Payload::Suspend(suspension) => ("suspendAgent", name(&suspension.id)?, String::new()),
+        Payload::Limit(request) => {
+            let limit = request.suspension.clone().unwrap_or_default();
             let until = if limit.until_ms == 0 {
                 "it is resumed".to_owned()
             } else {
@@ -164,28 +167,28 @@ pub(crate) fn change(
             };
             (
                 "suspendAgent",
-                name(&one.id)?,
+                name(&request.id)?,
                 format!("from {}, until {until}", limit.scope()),
             )
         }
-        Payload::Approve(said) => return Ok(Some(approval(command, said, name(&id(command.principal))?, at))),
-        Payload::Change(one) => ("changeAgent", name(&one.id)?, changes(one)),
+        Payload::Approve(decision) => return Ok(Some(approval(command, decision, name(&id(command.principal))?, at))),
+        Payload::Change(update) => ("changeAgent", name(&update.id)?, describe_changes(update)),
         Payload::SetOperators(set) => {
             let names = set.operators.iter().map(|operator| operator.name.as_str());
             let names = names.collect::<Vec<_>>().join(", ");
-            let what = format!("{names}; {} of them sign changes", set.operators_needed);
-            ("setOperators", "operators".to_owned(), what)
+            let details = format!("{names}; {} of them sign changes", set.operators_needed);
+            ("setOperators", "operators".to_owned(), details)
         }
         Payload::GoOn(go_on) => {
             let lost = format!("without nodes {:?}", go_on.without);
             ("override", "nodes".to_owned(), lost)
         }
         Payload::SetIssuer(set) => {
-            let who = format!("{}; jobs are told apart by {}", set.url, set.who.join(", "));
-            ("setIssuer", format!("issuers/{}", set.name), who)
+            let details = format!("{}; jobs are told apart by {}", set.url, set.who.join(", "));
+            ("setIssuer", format!("issuers/{}", set.name), details)
         }
-        Payload::RemoveIssuer(one) => {
-            let issuer = issuers::issuer(view, &one.id)?;
+        Payload::RemoveIssuer(removal) => {
+            let issuer = issuers::issuer(view, &removal.id)?;
             let name = issuer.map(|issuer| issuer.set.name).unwrap_or_default();
             ("removeIssuer", format!("issuers/{name}"), String::new())
         }
@@ -198,33 +201,33 @@ pub(crate) fn change(
         | Payload::Join(_)
         | Payload::Session(_) => return Ok(None),
     };
-    let author = operators.list.iter().find(|one| one.id == command.principal);
+    let author = operators.list.iter().find(|operator| operator.id == command.principal);
     let signed = command.signatures.iter().filter_map(|signature| {
         let mut all = operators.list.iter();
         all.find(|operator| operator.key.fingerprint() == signature.key)
     });
     Ok(Some(v1::AuditLeaf {
         principal: id(command.principal),
-        resource: cut(resource),
-        purpose: cut(purpose),
+        resource: sanitize_text(resource),
+        purpose: sanitize_text(purpose),
         request_hash: hash(&command.body_hash()),
-        ..by(author, action, &Vec::from_iter(signed), at)
+        ..base_entry(author, action, &Vec::from_iter(signed), at)
     }))
 }
 
-/// The entry for what an approver has said.
-fn approval(command: &ParsedCommand, said: &v1::ApproveAccess, approver: String, at: At) -> v1::AuditLeaf {
-    let action = match (said.until_ms, said.refused) {
+/// Builds the audit entry for an approver's decision.
+fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: String, at: ChangeStamp) -> v1::AuditLeaf {
+    let action = match (decision.until_ms, decision.refused) {
         (0, _) => "withdraw",
         (_, true) => "refuse",
         (_, false) => "approve",
     };
-    let until = if said.until_ms == 0 {
+    let until = if decision.until_ms == 0 {
         String::new()
     } else {
-        format!("until {}", date(said.until_ms))
+        format!("until {}", date(decision.until_ms))
     };
-    let parts = [cut(v1::Approved::in_words(&said.what)), until, said.reason.clone()];
+    let parts = [sanitize_text(v1::Approved::in_words(&decision.what)), until, decision.reason.clone()];
     v1::AuditLeaf {
         principal: id(command.principal),
         client_key: command
@@ -234,19 +237,19 @@ fn approval(command: &ParsedCommand, said: &v1::ApproveAccess, approver: String,
             .unwrap_or_default(),
         policies: vec![format!("{SIGNED_BY}{approver}")],
         principal_name: approver,
-        resource: said.holder_name.clone(),
+        resource: decision.holder_name.clone(),
         purpose: Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("; "),
         request_hash: hash(&command.body_hash()),
-        ..by(None, action, &[], at)
+        ..base_entry(None, action, &[], at)
     }
 }
 
-/// The entry for the next roster, which `operators` signed.
-pub(crate) fn next_roster(next: &Successor, operators: &Operators, at: At) -> v1::AuditLeaf {
+/// Builds the audit entry for the next roster, which `operators` signed.
+pub(crate) fn next_roster(next: &Successor, operators: &Operators, at: ChangeStamp) -> v1::AuditLeaf {
     let signatures = next.step.roster.iter().flat_map(|roster| &roster.operators);
-    let signed = signatures.filter_map(|by| {
+    let signed = signatures.filter_map(|signature| {
         let mut all = operators.list.iter();
-        all.find(|operator| operator.id.bytes().as_slice() == by.operator)
+        all.find(|operator| operator.id.bytes().as_slice() == signature.operator)
     });
     let signed = Vec::from_iter(signed);
     let nodes: Vec<String> = next.roster.indices().iter().map(u16::to_string).collect();
@@ -256,12 +259,12 @@ pub(crate) fn next_roster(next: &Successor, operators: &Operators, at: At) -> v1
         resource: format!("rosters/{}", next.roster.version),
         purpose: format!("nodes {}", nodes.join(", ")),
         request_hash: hash(&next.roster.hash),
-        ..by(first, "changeNodes", &signed, at)
+        ..base_entry(first, "changeNodes", &signed, at)
     }
 }
 
-/// What all entries have.
-fn by(author: Option<&Operator>, action: &str, signed: &[&Operator], at: At) -> v1::AuditLeaf {
+/// Builds an audit entry with the fields that all of these entries share.
+fn base_entry(author: Option<&Operator>, action: &str, signed: &[&Operator], at: ChangeStamp) -> v1::AuditLeaf {
     v1::AuditLeaf {
         local_time_ms: at.local_time_ms,
         log_time_ms: at.log_time_ms,
@@ -270,43 +273,43 @@ fn by(author: Option<&Operator>, action: &str, signed: &[&Operator], at: At) -> 
         action: action.to_owned(),
         allowed: true,
         outcome: "allowed".to_owned(),
-        policies: signers(signed),
+        policies: signer_names(signed),
         state_index: at.index,
         ..v1::AuditLeaf::default()
     }
 }
 
-fn changes(one: &v1::ChangePrincipal) -> String {
+fn describe_changes(update: &v1::ChangePrincipal) -> String {
     let text = |what, text: &String| (!text.is_empty()).then(|| format!("{what} {text}"));
     let changed = [
-        one.resume.then(|| "resumed".to_owned()),
-        one.groups
+        update.resume.then(|| "resumed".to_owned()),
+        update.groups
             .as_ref()
             .map(|groups| format!("groups {}", groups.names.join(", "))),
-        (one.expires_ms != 0).then(|| format!("until {}", date(one.expires_ms))),
-        text("owner", &one.owner),
-        text("purpose", &one.purpose),
-        (!one.keys.is_empty()).then(|| "new keys".to_owned()),
+        (update.expires_ms != 0).then(|| format!("until {}", date(update.expires_ms))),
+        text("owner", &update.owner),
+        text("purpose", &update.purpose),
+        (!update.keys.is_empty()).then(|| "new keys".to_owned()),
     ];
     changed.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-/// The names of its signers, as many as fit.
-fn signers(signed: &[&Operator]) -> Vec<String> {
+/// Returns the names of the signers, as many as fit in an entry.
+fn signer_names(signed: &[&Operator]) -> Vec<String> {
     let mut bytes = 0;
-    let mut signers: Vec<String> = signed
+    let mut signer_names: Vec<String> = signed
         .iter()
         .map(|signer| format!("{SIGNED_BY}{}", signer.name))
         .collect();
-    let count = signers.len();
-    signers.retain(|signer| {
+    let count = signer_names.len();
+    signer_names.retain(|signer| {
         bytes += signer.len();
         bytes <= SIGNERS_BYTES_MAX
     });
-    if signers.len() < count {
-        signers.push(format!("and by {} more", count - signers.len()));
+    if signer_names.len() < count {
+        signer_names.push(format!("and by {} more", count - signer_names.len()));
     }
-    signers
+    signer_names
 }
 
 fn date(ms: u64) -> String {
@@ -315,7 +318,8 @@ fn date(ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
 }
 
-fn cut(mut text: String) -> String {
+/// Removes control characters, and truncates the text to [`TEXT_BYTES_MAX`].
+fn sanitize_text(mut text: String) -> String {
     text.retain(|letter| !letter.is_control());
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));

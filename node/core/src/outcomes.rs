@@ -20,19 +20,19 @@ const _: () = assert!(OUTCOMES_MAX * 16 * 1024 <= limits::RESPONSE_BYTES_MAX);
 
 /// How long to wait for an index that another node or a client names: it was applied elsewhere, so it should arrive
 /// soon.
-const APPLIES_WITHIN: Duration = Duration::from_secs(1);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait before this node judges a command that leaves no record. On an older state it might judge
 /// differently, and an author with a wrong clock would hear that the outcome is unknown. Shorter than the clients'
 /// timeout for a request.
-const JUDGES_WITHIN: Duration = Duration::from_secs(4);
+const JUDGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns the recorded outcomes of commands. A client that knows a command's nonce has made the command, or was given
 /// it to submit.
 pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::OutcomesRequest) -> Answer {
     if known(member, client).is_err() {
         // Another node may have let it join a moment ago.
-        reach(member, request.min_index, APPLIES_WITHIN).await?;
+        wait_for_index(member, request.min_index, APPLY_TIMEOUT).await?;
         known(member, client)?;
     }
     if request.commands.len() > OUTCOMES_MAX {
@@ -42,12 +42,12 @@ pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::Outc
         );
         return Err(error(Code::TooLarge, message, "ask for fewer at once"));
     }
-    let asked: Result<Vec<_>, _> = request.commands.iter().map(CommandId::from_message).collect();
-    let asked = asked.map_err(|refused| error(Code::Malformed, refused.to_string(), "update the client"))?;
-    reach(member, request.min_index, APPLIES_WITHIN).await?;
+    let commands: Result<Vec<_>, _> = request.commands.iter().map(CommandId::from_message).collect();
+    let commands = commands.map_err(|refused| error(Code::Malformed, refused.to_string(), "update the client"))?;
+    wait_for_index(member, request.min_index, APPLY_TIMEOUT).await?;
     // Read before the records, so that a missing outcome was not applied up to this index.
     let state_index = member.consensus.progress().applied();
-    let outcomes = asked.iter().map(|command| {
+    let outcomes = commands.iter().map(|command| {
         let outcome = recorded(member, command)?;
         let chain = outcome.as_ref().and_then(|outcome| chain_at(member, outcome.index));
         Ok(v1::RecordedOutcome {
@@ -62,49 +62,49 @@ pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::Outc
 }
 
 /// Replaces another node's answer about a command with what this node itself has recorded or decides.
-pub(crate) async fn own_word(
+pub(crate) async fn verify_outcome(
     member: &Member,
     command: &CommandId,
     payload: &Bytes,
-    told: v1::Submitted,
+    reported: v1::Submitted,
 ) -> Result<v1::Submitted, v1::Error> {
-    let code = told.outcome.as_ref().map_or(0, |outcome| outcome.code);
+    let code = reported.outcome.as_ref().map_or(0, |outcome| outcome.code);
     let unrecorded = Code::from_number(code).is_some_and(may_leave_no_record);
-    let within = if unrecorded { JUDGES_WITHIN } else { APPLIES_WITHIN };
-    // The other node may have logged it, whatever keeps this node from saying so.
-    reach(member, told.index, within).await.map_err(|_| unknown())?;
+    let timeout = if unrecorded { JUDGE_TIMEOUT } else { APPLY_TIMEOUT };
+    // The other node may have logged the command, even if this node cannot confirm that.
+    wait_for_index(member, reported.index, timeout).await.map_err(|_| unknown())?;
     if unrecorded {
         // No node records such a refusal. If the other node has invented it, it could still log the command later.
         let own = judge(member, payload).map_err(broken)?;
-        let alike = |own: &v1::Submitted| own.outcome.as_ref().is_some_and(|outcome| outcome.code == code);
-        let own = own.filter(|own| own.repeated || alike(own));
+        let has_same_code = |own: &v1::Submitted| own.outcome.as_ref().is_some_and(|outcome| outcome.code == code);
+        let own = own.filter(|own| own.repeated || has_same_code(own));
         return own.ok_or_else(unknown);
     }
     let outcome = recorded(member, command)?.ok_or_else(unknown)?;
-    let (index, chain) = match (chain_at(member, outcome.index), chain_at(member, told.index)) {
+    let (index, chain) = match (chain_at(member, outcome.index), chain_at(member, reported.index)) {
         (Some(chain), _) => (outcome.index, chain),
-        (None, Some(chain)) => (told.index, chain),
+        (None, Some(chain)) => (reported.index, chain),
         (None, None) => return Err(unknown()),
     };
     Ok(v1::Submitted {
         index,
         chain,
         outcome: Some(v1::Outcome {
-            repeated: told.repeated,
+            repeated: reported.repeated,
             ..outcome
         }),
-        ..told
+        ..reported
     })
 }
 
-/// Waits at most `within` until this node has applied `index`, which the node that named it may have invented.
-async fn reach(member: &Member, index: u64, within: Duration) -> Result<(), v1::Error> {
+/// Waits at most `timeout` until this node has applied `index`, which the node that named it may have invented.
+async fn wait_for_index(member: &Member, index: u64, timeout: Duration) -> Result<(), v1::Error> {
     if let Some(code) = member.standing().refusal() {
         let message = format!("node {} {}", member.node, member.standing().reason());
         return Err(error(code, message, ""));
     }
     // If the index was not reached, the missing record shows it.
-    let _ = member.consensus.progress().wait_index(index, within).await;
+    let _ = member.consensus.progress().wait_index(index, timeout).await;
     Ok(())
 }
 

@@ -1,5 +1,6 @@
-//! Statements of this node's own boots. Its audit log has entries of each, also of those that ended before the cluster
-//! logged them, as between unsealing and serving. Without a statement nobody could tell these entries from forged ones.
+//! The statements of this node's own boots. Its audit log has entries from every boot, even from those that exited
+//! before the cluster logged them, for example between unsealing and serving. Without a statement nobody could
+//! distinguish these entries from forged ones.
 
 use crate::machine::ViewAdapter;
 use bytes::Bytes;
@@ -10,18 +11,18 @@ use symbolon_state::{Fault, View, query};
 use symbolon_store::{Local, LocalOp, Store};
 use symbolon_wire::v1;
 
-/// The kind of these records, before the boot's counter.
+/// The kind of the local records that hold boot statements. The boot counter follows it in the key.
 const STATEMENT: u8 = 0x0b;
 
 fn key(counter: u64) -> Vec<u8> {
     [&[STATEMENT][..], &counter.to_be_bytes()].concat()
 }
 
-/// Keeps the statement of this boot, before it writes to the audit log. Of earlier boots that left none, `state` makes one:
-/// the node's identity key vouches for their entries now.
+/// Stores the statement of this boot, before the boot writes to the audit log. For each earlier boot that left no
+/// statement, `state` creates one, so that the node's identity key vouches for its entries.
 ///
 /// # Errors
-/// Those of `state`, and of the store.
+/// Returns the errors of `state` and of the store.
 pub async fn keep<E: From<Fault> + From<StoreFault>>(
     store: &Store,
     boot: &v1::BootKeys,
@@ -30,27 +31,27 @@ pub async fn keep<E: From<Fault> + From<StoreFault>>(
     let node = u16::try_from(boot.node).unwrap_or_default();
     let logged = counters(&query::boots(&ViewAdapter::new(&store.reader()), node)?);
     let local = store.local();
-    let kept = counters(&kept(&local)?);
+    let stored = counters(&stored(&local)?);
     let put = |statement: &v1::BootKeys| {
         let bytes = Bytes::from(statement.encode_to_vec());
         LocalOp::Put(key(statement.boot_counter), bytes)
     };
-    // Those that the cluster has logged by now need not be here.
-    let mut batch: Vec<LocalOp> = kept
+    // Statements that the cluster has logged by now are no longer needed locally.
+    let mut batch: Vec<LocalOp> = stored
         .intersection(&logged)
         .map(|counter| LocalOp::Delete(key(*counter)))
         .collect();
-    for counter in (1..boot.boot_counter).filter(|counter| !logged.contains(counter) && !kept.contains(counter)) {
+    for counter in (1..boot.boot_counter).filter(|counter| !logged.contains(counter) && !stored.contains(counter)) {
         batch.push(put(&state(counter)?));
     }
     batch.push(put(boot));
     Ok(local.write_from_reserve(batch, Durability::Synced).await?)
 }
 
-/// The statements of all boots of this node, oldest first: those that the cluster has logged, and those that only this node
-/// has.
+/// Returns the statements of all boots of this node, oldest first: those that the cluster has logged, and those that
+/// only this node has.
 pub(crate) fn all(local: &Local, view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
-    let all: BTreeMap<u64, v1::BootKeys> = kept(local)?
+    let all: BTreeMap<u64, v1::BootKeys> = stored(local)?
         .into_iter()
         .chain(query::boots(view, node)?)
         .map(|statement| (statement.boot_counter, statement))
@@ -58,12 +59,13 @@ pub(crate) fn all(local: &Local, view: &(impl View + ?Sized), node: u16) -> Resu
     Ok(all.into_values().collect())
 }
 
-fn kept(local: &Local) -> Result<Vec<v1::BootKeys>, Fault> {
+/// Returns the boot statements in this node's local records.
+fn stored(local: &Local) -> Result<Vec<v1::BootKeys>, Fault> {
     const BROKEN: Fault = Fault::Broken {
         rule: "a node reads the statements of its own boots",
     };
-    let kept = local.scan(&[STATEMENT], None, usize::MAX).map_err(|_| BROKEN)?;
-    kept.into_iter()
+    let stored = local.scan(&[STATEMENT], None, usize::MAX).map_err(|_| BROKEN)?;
+    stored.into_iter()
         .map(|(_, bytes)| v1::BootKeys::decode(bytes).map_err(|_| BROKEN))
         .collect()
 }

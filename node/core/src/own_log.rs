@@ -13,52 +13,52 @@ use symbolon_crypto::merkle::leaf_hash;
 use symbolon_store::AuditFault;
 use symbolon_wire::audit;
 
-/// Entries read at once: a tile of the tree.
-const PAGE: u64 = 256;
-/// Between two pages, so that a long log does not slow down requests.
-const PAUSE: Duration = Duration::from_millis(2);
+/// The number of entries read in one batch, which is one tile of the tree.
+const ENTRIES_PER_BATCH: u64 = 256;
+/// The pause between two batches, so that a long log does not slow down requests.
+const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// Checks all entries that were there at the start, and tells `status` and metrics if the log does not verify.
+/// Checks all entries that existed at startup, and reports in `status` and metrics if the log does not verify.
 pub(crate) async fn check(member: Arc<Member>) {
-    if let Err(why) = read(&member).await {
+    if let Err(why) = verify_log(&member).await {
         tracing::error!(why, "this node's audit log does not verify");
-        member.following.defective(why);
+        member.audit_witness.set_defect(why);
     }
 }
 
-async fn read(member: &Member) -> Result<(), String> {
+async fn verify_log(member: &Member) -> Result<(), String> {
     let view = member.store.reader();
     let boots = own_boots::all(&member.local, &ViewAdapter::new(&view), member.node);
     let boots = boots.map_err(|fault| fault.to_string())?;
     let boots: BTreeSet<u64> = boots.iter().map(|boot| boot.boot_counter).collect();
-    let (end, mut at, mut last) = (member.audit.durable(), member.audit.kept_from(), 0);
+    let (end, mut at, mut last_boot) = (member.audit.durable(), member.audit.kept_from(), 0);
     while at < end {
         // While this runs, old entries may move to the archive, which compares them itself.
         at = at.max(member.audit.kept_from());
-        let page = match member.audit.kept(at, PAGE.min(end.saturating_sub(at))) {
+        let page = match member.audit.kept(at, ENTRIES_PER_BATCH.min(end.saturating_sub(at))) {
             Err(AuditFault::Forgotten { .. }) => continue,
             page => page,
         };
-        let hashes = member.audit.hashes(at, PAGE);
+        let hashes = member.audit.hashes(at, ENTRIES_PER_BATCH);
         let (page, hashes) = (
             page.map_err(|fault| fault.to_string())?,
             hashes.map_err(|fault| fault.to_string())?,
         );
-        for (place, leaf) in page.iter().enumerate() {
-            last =
-                entry(member.node, leaf, hashes.get(place), &boots, last).map_err(|why| format!("entry {at} {why}"))?;
+        for (offset, leaf) in page.iter().enumerate() {
+            last_boot =
+                verify_entry(member.node, leaf, hashes.get(offset), &boots, last_boot).map_err(|why| format!("entry {at} {why}"))?;
             at += 1;
         }
         if page.is_empty() && at < end {
             return Err(format!("entry {at} is missing"));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_PAUSE).await;
     }
     Ok(())
 }
 
-/// Checks one entry; returns the number of its boot.
-fn entry(node: u16, bytes: &Bytes, hash: Option<&Hash>, boots: &BTreeSet<u64>, last: u64) -> Result<u64, &'static str> {
+/// Checks one entry, and returns its boot counter. `last_boot` is the boot counter of the previous entry.
+fn verify_entry(node: u16, bytes: &Bytes, hash: Option<&Hash>, boots: &BTreeSet<u64>, last_boot: u64) -> Result<u64, &'static str> {
     if hash.is_some_and(|hash| *hash != leaf_hash(bytes)) {
         return Err("was changed");
     }
@@ -69,7 +69,7 @@ fn entry(node: u16, bytes: &Bytes, hash: Option<&Hash>, boots: &BTreeSet<u64>, l
     if !boots.contains(&leaf.boot_counter) {
         return Err("is of a boot that left no statement");
     }
-    if leaf.boot_counter < last {
+    if leaf.boot_counter < last_boot {
         return Err("is of an earlier boot than the entry before it");
     }
     Ok(leaf.boot_counter)
@@ -92,7 +92,7 @@ mod tests {
         };
         let boots = BTreeSet::from([1, 2, 4]);
         let good = leaf(1, 2);
-        assert_eq!(entry(1, &good, Some(&leaf_hash(&good)), &boots, 2), Ok(2));
+        assert_eq!(verify_entry(1, &good, Some(&leaf_hash(&good)), &boots, 2), Ok(2));
         for (leaf, hash, last, why) in [
             (leaf(1, 2), Some([0; 32]), 2, "changed"),
             (leaf(2, 2), None, 2, "another node's"),
@@ -100,7 +100,7 @@ mod tests {
             (leaf(1, 2), None, 4, "earlier boot"),
             (Bytes::from_static(b"\xff"), None, 0, "damaged"),
         ] {
-            let refused = entry(1, &leaf, hash.as_ref(), &boots, last).unwrap_err();
+            let refused = verify_entry(1, &leaf, hash.as_ref(), &boots, last).unwrap_err();
             assert!(refused.contains(why), "{refused}");
         }
     }

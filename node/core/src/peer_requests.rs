@@ -1,4 +1,4 @@
-//! What other nodes ask. A node introduces itself on each of its connections, with the statement of its boot; from then on
+//! Requests from other nodes. A node introduces itself on each of its connections with its boot statement. From then on
 //! this node answers it, until a newer boot replaces that one.
 
 use crate::after_boot;
@@ -23,16 +23,16 @@ use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::peer_secrets;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 
-/// Why a node's connection is refused.
+/// The reason why a node's connection is rejected.
 #[derive(Debug)]
 pub enum NotIntroduced {
-    /// It is not the node that it claims to be, or this node speaks to it no more.
+    /// The peer is not the node that it claims to be, or this node no longer talks to it.
     Stranger,
-    /// This answer tells it why.
+    /// The peer is rejected with this encoded response, which tells it why.
     Told(Bytes),
 }
 
-/// The first message on a connection to another node.
+/// Encodes the first message on a connection to another node.
 pub fn introduction(boot: &v1::BootKeys) -> Bytes {
     let hello = v1::Gossip {
         boot: Some(boot.clone()),
@@ -44,10 +44,10 @@ pub fn introduction(boot: &v1::BootKeys) -> Bytes {
     request.encode_to_vec().into()
 }
 
-/// The answer to [`introduction`] that lets the node in.
+/// Encodes the response to [`introduction`] that accepts the connection.
 pub fn welcome() -> Bytes {
-    let done = peer_response::Result::Gossip(v1::GossipAck {});
-    v1::PeerResponse { result: Some(done) }.encode_to_vec().into()
+    let ack = peer_response::Result::Gossip(v1::GossipAck {});
+    v1::PeerResponse { result: Some(ack) }.encode_to_vec().into()
 }
 
 /// Identifies the boot of node `certified`, whose identity key issued the certificate of the connection, from its first
@@ -67,14 +67,14 @@ pub fn introduced(
     else {
         return Err(NotIntroduced::Stranger);
     };
-    let Some(VerifiedBootStatement { node, boot, .. }) = member.keep_boot(statement) else {
-        return Err(was_away(member, statement));
+    let Some(VerifiedBootStatement { node, boot, .. }) = member.cache_boot(statement) else {
+        return Err(reject_outdated_roster(member, statement));
     };
     if node != certified {
         return Err(NotIntroduced::Stranger);
     }
     let newer = member.fences.superseding(node, &BootId::of(statement));
-    // An earlier build would skip the entry that declared a node lost, and go on from another state.
+    // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.shown.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
         Some(after_boot::refusal(format!(
@@ -98,18 +98,18 @@ pub fn introduced(
     Ok(statement.clone())
 }
 
-/// Answers a message from the boot that made `statement`; `None` breaks the connection. Releases everything that it holds
-/// before the answer is sent: a node that does not take its answer would keep the others waiting.
+/// Answers a message from the boot that made `statement`. `None` means that the connection must be closed. All locks
+/// are released before the response is sent, because a node that does not read its response would block the others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
-    // While this lives, no newer boot of that node is told how far this node's log has got.
-    let passed = match member.fences.pass(node, &BootId::of(statement)).await {
-        Ok(passed) => passed,
+    // While this guard is held, this node does not report its log position to a newer boot of that node.
+    let fence_guard = match member.fences.pass(node, &BootId::of(statement)).await {
+        Ok(fence_guard) => fence_guard,
         Err(newer) => return Some(after_boot::replaced(*newer)),
     };
     let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
     let result = match request {
         Ok(Some(peer_request::Kind::Admission(question))) => {
-            drop(passed);
+            drop(fence_guard);
             after_boot::answer(member, node, statement, question.last).await
         }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
@@ -126,8 +126,8 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             })
         }
         Ok(Some(peer_request::Kind::Propose(propose))) => {
-            drop(passed);
-            match submit::propose_for(member, propose).await {
+            drop(fence_guard);
+            match submit::propose_forwarded(member, propose).await {
                 Ok(submitted) => peer_response::Result::Submitted(submitted),
                 Err(refused) => peer_response::Result::Error(refused),
             }
@@ -140,14 +140,14 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             Ok(cosigned) => peer_response::Result::Cosigned(cosigned),
             Err(refused) => peer_response::Result::Error(refused),
         },
-        Ok(Some(peer_request::Kind::Repair(asked))) => {
-            drop(passed);
-            match helping::repair(member, node, asked).await {
+        Ok(Some(peer_request::Kind::Repair(repair))) => {
+            drop(fence_guard);
+            match helping::repair(member, node, repair).await {
                 Ok((repaired, parts)) => return Some(with_secret(peer_response::Result::Repaired(repaired), &parts)),
                 Err(refused) => peer_response::Result::Error(refused),
             }
         }
-        Ok(Some(peer_request::Kind::MaskKey(asked))) => match helping::mask_key(member, node, &asked) {
+        Ok(Some(peer_request::Kind::MaskKey(question))) => match helping::mask_key(member, node, &question) {
             Ok(key) => return Some(with_secret(peer_response::Result::MaskKey(v1::MaskKey {}), &key)),
             Err(refused) => peer_response::Result::Error(refused),
         },
@@ -166,8 +166,9 @@ fn with_secret(result: peer_response::Result, secret: &SecretBytes) -> Bytes {
     peer_secrets::encode(&v1::PeerResponse { result: Some(result) }, secret)
 }
 
-/// The answer to a node that was away while others were replaced: what leads from its roster to the newest.
-fn was_away(member: &Member, statement: &v1::BootKeys) -> NotIntroduced {
+/// Builds the rejection for a node that was offline while others were replaced. It contains the steps from that node's
+/// roster to the newest one.
+fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> NotIntroduced {
     let known = check_boot(&member.rosters, member.provider.as_ref(), statement);
     let earlier = member.rosters.of_hash(&statement.roster_hash);
     match (known, earlier) {

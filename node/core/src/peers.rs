@@ -1,4 +1,4 @@
-//! The way to the other nodes.
+//! The interface to the other nodes.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -15,17 +15,17 @@ use symbolon_wire::v1::{self, peer_request, peer_response};
 /// Why a node did not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// No connection, or it broke before the request was sent whole.
+    /// There is no connection, or it broke before the request was sent completely.
     #[error("node {0} cannot be reached")]
     Unreachable(u16),
-    /// It was sent, and no answer came.
+    /// The request was sent, but no response arrived.
     #[error("node {0} did not answer")]
     NoAnswer(u16),
 }
 
-/// The other nodes. Whoever answers has proved to be the node that the roster names.
+/// Authenticated connections to the other nodes. Each responder has proved that it is the node that the roster names.
 pub trait Peers: Send + Sync + 'static {
-    /// Indices of the other nodes.
+    /// Returns the indices of the other nodes.
     fn nodes(&self) -> Vec<u16>;
 
     /// Sends one request and waits for its answer.
@@ -36,7 +36,7 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>>;
 
-    /// As [`Self::ask`], for an answer that key material follows.
+    /// Works like [`Self::ask`], for a response that is followed by key material.
     fn ask_for_secret(
         &self,
         node: u16,
@@ -44,37 +44,38 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<(peer_response::Result, SecretBytes), PeerError>>;
 
-    /// Whether the boot of `node` with this TLS key answers now.
+    /// Returns whether the boot of `node` with this TLS key is responding now.
     fn answers<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool>;
 
     /// Closes the connection to `node` if it leads to a boot that is not its newest.
     fn leave_older(&self, node: u16) -> BoxFuture<'_, ()>;
 
-    /// Closes the connection to `node` and opens none again, because it equivocated or was declared lost.
+    /// Closes the connection to `node` permanently, because it equivocated or was declared lost.
     fn exclude(&self, node: u16) -> BoxFuture<'_, ()>;
 
-    /// Why another node refuses every boot of this one, if one does.
+    /// Returns the reason why another node rejects every boot of this node, if one does.
     fn refusal(&self) -> Option<String>;
 
-    /// Takes the steps to a later roster that other nodes have shown; most often there are none.
+    /// Takes the steps to a later roster that other nodes have sent. Usually there are none.
     fn rosters_shown(&self) -> Vec<v1::RosterStep>;
 
-    /// Nodes that answer at another address than the roster's.
+    /// Returns the nodes that respond at a different address than the one in the roster.
     fn moved(&self) -> BTreeMap<u16, SocketAddr>;
 }
 
-/// Sends consensus frames on the same way, unless the member is silent.
+/// Sends Raft frames over the peer connections, unless the member is silent.
 pub(crate) struct RaftTransport {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) epochs: Arc<Epochs>,
-    pub(crate) silent: Silent,
+    pub(crate) silent: SilenceFlag,
 }
 
-/// Whether a member sends no consensus messages: a frozen leader must not keep the others' votes. Clones share it.
+/// A flag that stops a member from sending consensus messages, because a frozen leader must not keep the others' votes.
+/// Clones share the flag.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Silent(Arc<std::sync::atomic::AtomicBool>);
+pub(crate) struct SilenceFlag(Arc<std::sync::atomic::AtomicBool>);
 
-impl Silent {
+impl SilenceFlag {
     pub(crate) fn set(&self, silent: bool) {
         self.0.store(silent, std::sync::atomic::Ordering::Relaxed);
     }
@@ -105,14 +106,14 @@ impl Transport for RaftTransport {
     }
 }
 
-/// The node that has this number in Raft: the one that sits there.
+/// Returns the node that occupies `seat`, which is its Raft ID.
 pub(crate) fn holder(epochs: &Epochs, seat: u64) -> Option<u16> {
     epochs
         .seats()
         .holder(&epochs.newest().roster, u16::try_from(seat).ok()?)
 }
 
-/// The number in Raft of a node: its seat.
+/// Returns the Raft ID of a node, which is its seat.
 pub(crate) fn number(epochs: &Epochs, node: u16) -> u64 {
     epochs.seats().seat(node).unwrap_or(node).into()
 }

@@ -1,4 +1,4 @@
-//! Says in an audit entry how a set of policies differs from the one before it.
+//! Describes, for an audit entry, how a set of policies differs from the previous one.
 
 use symbolon_policy::PolicySet;
 use symbolon_wire::v1::PolicySource;
@@ -13,8 +13,8 @@ pub(crate) fn describe(before: &PolicySet, after: &[PolicySource]) -> String {
             Some(true) => {}
         }
     }
-    let is_gone = |name: &&str| after.iter().all(|source| source.name != *name);
-    let removed = before.source_names().filter(is_gone).collect();
+    let is_removed = |name: &&str| after.iter().all(|source| source.name != *name);
+    let removed = before.source_names().filter(is_removed).collect();
     let parts = [("added", added), ("changed", changed), ("removed", removed)];
     let parts = parts.iter().filter(|(_, names)| !names.is_empty());
     let parts: Vec<String> = parts

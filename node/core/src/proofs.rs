@@ -1,4 +1,5 @@
-//! Proofs of single decisions: how far a log is anchored, and the path from a leaf to what other nodes have signed.
+//! Proofs of single decisions: the newest anchor of an audit log, and the Merkle path from a leaf to a checkpoint that
+//! other nodes have signed.
 
 use crate::answers::{Answer, Answering};
 use crate::audit::Entries;
@@ -20,14 +21,15 @@ use symbolon_wire::{Code, audit};
 
 /// How many boots of another node are searched for the signers of a note, the newest first. Notes are renewed every few
 /// seconds, so their signers are among the newest, and a malicious node logs as many boots as it likes.
-const BOOTS_LOOKED_AT_MAX: usize = 1024;
+const BOOTS_SEARCHED_MAX: usize = 1024;
 
 impl Answering<'_> {
-    /// Refuses to show a contradicted log: it is not the one that the decisions were recorded in.
-    pub(crate) fn unbroken(&self) -> Result<(), v1::Error> {
+    /// Fails if this node's audit log is contradicted, because it is then not the log that the decisions were recorded
+    /// in.
+    pub(crate) fn require_intact_audit_log(&self) -> Result<(), v1::Error> {
         let compared = cosign::compare_anchor(self.member);
         compared.map_err(|failed| error(Code::Internal, failed.to_string(), "see the node's log"))?;
-        match self.member.following.fault() {
+        match self.member.audit_witness.fault() {
             None => Ok(()),
             Some(what) => {
                 let message = format!("the audit log of node {} is contradicted: {what}", self.member.node);
@@ -37,10 +39,10 @@ impl Answering<'_> {
         }
     }
 
-    /// How far the log of a node is anchored, as this node has applied it. Any registered principal may ask.
+    /// Returns the newest anchor of a node's audit log that this node has applied. Any registered principal may ask.
     pub(crate) async fn anchor(&self, request: v1::AnchorRequest) -> Answer {
         self.fresh(request.min_index).await?;
-        self.registered()?;
+        self.require_registered()?;
         let log = u16::try_from(request.node)
             .ok()
             .filter(|log| self.member.roster.node(*log).is_some())
@@ -61,7 +63,7 @@ impl Answering<'_> {
             let statement = boot.signer.anchored(log, head.size, &head.root, anchor.log_index);
             let signature = boot.signing.sign(&statement);
             let signature = signature.map_err(|_| error(Code::Internal, "the node cannot sign", "ask another node"))?;
-            reply.boots.extend(self.boots_of(&anchor.note, None)?);
+            reply.boots.extend(self.signing_boots(&anchor.note, None)?);
             reply.checkpoint = anchor.note;
             reply.log_index = anchor.log_index;
             reply.signature = Bytes::copy_from_slice(&signature);
@@ -69,12 +71,12 @@ impl Answering<'_> {
         Ok(response::Result::Anchor(reply))
     }
 
-    fn registered(&self) -> Result<(), v1::Error> {
+    fn require_registered(&self) -> Result<(), v1::Error> {
         self.member.caller(self.client)?.map(|_| ()).ok_or_else(unknown_key)
     }
 
-    /// The proof of one decision. Any registered principal may learn that there is none yet, or that the log is broken:
-    /// that reveals nothing about others.
+    /// Returns the proof of one decision. Any registered principal may learn that there is no proof yet, or that the
+    /// log is broken, because that reveals nothing about others.
     pub(crate) async fn proof(&self, request: v1::ProofRequest) -> Answer {
         let failed = |reason: String| error(Code::Internal, reason, "see the node's log");
         self.fresh(0).await?;
@@ -85,7 +87,7 @@ impl Answering<'_> {
         };
         if request.index < log.kept_from() {
             // Registered principals only: this reads a whole archive file.
-            self.registered()?;
+            self.require_registered()?;
         }
         let leaf = match log
             .entries(request.index, 1)
@@ -93,19 +95,19 @@ impl Answering<'_> {
         {
             Entries::Leaves(mut leaves) => leaves.pop(),
             Entries::Archived(mut hashes) => {
-                self.unbroken()?;
+                self.require_intact_audit_log()?;
                 reply.archived = hashes.pop().unwrap_or_default();
                 return Ok(response::Result::Proof(reply));
             }
         };
         let decoded = leaf.clone().and_then(|leaf| audit::decode(leaf).ok());
         let (Some(leaf), Some(decoded)) = (leaf, decoded) else {
-            self.registered()?;
-            self.unbroken()?;
+            self.require_registered()?;
+            self.require_intact_audit_log()?;
             return Ok(response::Result::Proof(reply));
         };
-        if let Err(contradicted) = self.unbroken() {
-            self.registered()?;
+        if let Err(contradicted) = self.require_intact_audit_log() {
+            self.require_registered()?;
             return Err(contradicted);
         }
         if decoded.client_key != self.client.key.as_slice() {
@@ -120,7 +122,7 @@ impl Answering<'_> {
         let cosigned = cosigned.filter(|saved| saved.size > request.index);
         let anchored = (request.index + 1..=reply.size).contains(&request.anchored);
         let (Some(cosigned), true) = (cosigned, anchored) else {
-            self.member.following.hurry();
+            self.member.audit_witness.expedite();
             return Ok(response::Result::Proof(reply));
         };
         let (smaller, larger) = (cosigned.size.min(request.anchored), cosigned.size.max(request.anchored));
@@ -128,13 +130,14 @@ impl Answering<'_> {
             .inclusion(request.index, smaller)
             .and_then(|inclusion| Ok((inclusion, log.consistency(smaller, larger)?)));
         (reply.inclusion, reply.consistency) = paths.map_err(|refused| failed(refused.to_string()))?;
-        reply.boots = self.boots_of(&cosigned.note, Some(decoded.boot_counter))?;
+        reply.boots = self.signing_boots(&cosigned.note, Some(decoded.boot_counter))?;
         reply.cosigned = cosigned.note;
         Ok(response::Result::Proof(reply))
     }
 
-    /// The boots whose keys signed a note, and this node's boot `leaf_boot`, which wrote the leaf.
-    fn boots_of(&self, note: &[u8], leaf_boot: Option<u64>) -> Result<Vec<v1::BootKeys>, v1::Error> {
+    /// Returns the statements of the boots whose keys signed a note, and of this node's boot `leaf_boot`, which wrote
+    /// the leaf.
+    fn signing_boots(&self, note: &[u8], leaf_boot: Option<u64>) -> Result<Vec<v1::BootKeys>, v1::Error> {
         let member = self.member;
         let cluster = member.roster.cluster;
         let signed_by: BTreeSet<_> = signers(note).unwrap_or_default().into_iter().collect();
@@ -148,20 +151,20 @@ impl Answering<'_> {
             let of_node = |(name, _): &&(String, KeyId)| *name == origin || *name == witness;
             let mut signers: Vec<&(String, KeyId)> = signed_by.iter().filter(of_node).collect();
             let mut leaf_boot = leaf_boot.filter(|_| node == member.node);
-            let found: Box<dyn Iterator<Item = Result<v1::BootKeys, Fault>>> = if node == member.node {
+            let statements: Box<dyn Iterator<Item = Result<v1::BootKeys, Fault>>> = if node == member.node {
                 let own = own_boots::all(&member.local, &view, node).map_err(broken)?;
                 Box::new(own.into_iter().rev().map(Ok))
             } else {
-                Box::new(query::boots_back(&view, node).take(BOOTS_LOOKED_AT_MAX))
+                Box::new(query::boots_back(&view, node).take(BOOTS_SEARCHED_MAX))
             };
-            for statement in found {
+            for statement in statements {
                 if signers.is_empty() && leaf_boot.is_none() {
                     break;
                 }
                 let statement = statement.map_err(broken)?;
                 let key = <[u8; 32]>::try_from(statement.checkpoint_key.as_ref()).ok();
                 let key = key.and_then(|key| Ed25519VerifyingKey::from_bytes(&key).ok());
-                let unnamed = signers.len();
+                let unmatched_before = signers.len();
                 if let Some(key) = key {
                     let (as_log, as_witness) = (key_id(&origin, &key), cosigner_id(&witness, &key));
                     signers.retain(|(name, id)| {
@@ -169,7 +172,7 @@ impl Answering<'_> {
                     });
                 }
                 let of_leaf = leaf_boot.take_if(|counter| *counter == statement.boot_counter);
-                if of_leaf.is_some() || signers.len() < unnamed {
+                if of_leaf.is_some() || signers.len() < unmatched_before {
                     boots.push(statement);
                 }
             }

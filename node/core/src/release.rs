@@ -26,9 +26,9 @@ use tokio::sync::{mpsc, oneshot};
 
 /// At most this many decisions share one sync and one signature.
 const GROUP_MAX: usize = 256;
-/// The format from which a client knows that a node may have taken another's seat.
-const SEATS_KNOWN: u32 = 3;
-/// Decisions that may wait; beyond it the node answers `Overloaded`.
+/// The first client format version that knows that a node may have taken over another node's seat.
+const FORMAT_WITH_SEATS: u32 = 3;
+/// The maximum number of queued decisions. Beyond it the node answers `Overloaded`.
 const WAITING_MAX: usize = 4_096;
 
 /// One request for a fragment.
@@ -36,31 +36,33 @@ pub(crate) struct Read {
     client: Client,
     login: Option<Arc<Login>>,
     request_hash: Hash,
-    /// The formats that the client knows.
+    /// The newest format version that the client knows.
     formats: u32,
-    /// `context.secrets`.
+    /// The value of `context.secrets` in policies: how many different secrets the client has requested in this hour.
     secrets: u32,
     request: v1::ReadRequest,
     deadline: Deadline,
 }
 
 /// A request that waits for its audit record.
-enum Waiting {
+enum PendingRequest {
+    /// A read, which releases a fragment.
     Release {
         read: Box<Read>,
         sensitive: u64,
         respond: oneshot::Sender<ResponseFrame>,
     },
+    /// A request whose response has no key material.
     Answer(oneshot::Sender<Result<Recorded, v1::Error>>),
 }
 
 /// A decision, and the request that waits for it.
 struct Job {
     ruling: Ruling,
-    waiting: Waiting,
+    waiting: PendingRequest,
 }
 
-/// Queues decisions; one task records them group by group.
+/// The sending side of the decision queue. One task records the decisions in groups.
 pub(crate) struct Releases {
     jobs: mpsc::Sender<Job>,
 }
@@ -78,22 +80,23 @@ impl Read {
         }
     }
 
+    /// Evaluates policy for this read.
     fn rule(&self, scene: &Scene<'_>) -> Result<Ruling, Fault> {
         gate::rule_read(scene, &self.asker(), &self.request.path, self.request.version)
     }
 }
 
-/// The decisions that wait.
+/// The receiving side of the decision queue.
 pub(crate) struct Queue(mpsc::Receiver<Job>);
 
 impl Releases {
-    /// A queue for [`work`].
+    /// Creates the decision queue, whose receiving side is for [`work`].
     pub(crate) fn new() -> (Self, Queue) {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
         (Self { jobs }, Queue(queue))
     }
 
-    /// Answers one read. The answer with a large value holds its reserved room until the client has taken it.
+    /// Answers one read. A response with a large value holds its memory reservation until the client has read it.
     pub(crate) async fn read(
         &self,
         member: &Arc<Member>,
@@ -103,7 +106,7 @@ impl Releases {
     ) -> (ResponseFrame, Option<LargeReply>) {
         let mut read = Box::new(Read {
             login: client.login.load_full(),
-            secrets: member.secrets_asked(&client, Some(&request.path)),
+            secrets: member.count_requested_secrets(&client, Some(&request.path)),
             client,
             request_hash,
             formats,
@@ -117,7 +120,7 @@ impl Releases {
         let (respond, response) = oneshot::channel();
         let queued = self.queue(Job {
             ruling,
-            waiting: Waiting::Release {
+            waiting: PendingRequest::Release {
                 read,
                 sensitive,
                 respond,
@@ -129,15 +132,15 @@ impl Releases {
         (response.await.unwrap_or_else(|_| failed(stopping())), large)
     }
 
-    /// Catches up and decides. A ruling holds the record with its ciphertext: if that is large and has no room reserved
-    /// yet, the ruling is dropped, and made again once there is room.
+    /// Catches up with the log and decides the read. A ruling holds the record with its ciphertext. If that is large
+    /// and no memory is reserved yet, the ruling is dropped and made again once memory is reserved.
     async fn decide(&self, member: &Member, read: &mut Read) -> Result<(Ruling, u64, Option<LargeReply>), v1::Error> {
         let mut large: Option<LargeReply> = None;
         loop {
             read.deadline = Deadline::start(member.host.boot_ms());
             let interest = ReadDependencies::new(member, &read.client, &read.request.path);
             catch_up(member, read.request.min_index, read.deadline, interest.as_ref()).await?;
-            let ruled = member.on_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
+            let ruled = member.with_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
             let (ruling, sensitive) = ruled?.map_err(broken)?;
             let bytes = ruling.ciphertext_bytes();
             if !is_large(bytes) || large.as_ref().is_some_and(|room| room.bytes >= bytes) {
@@ -160,7 +163,7 @@ impl Releases {
         let (respond, response) = oneshot::channel();
         self.queue(Job {
             ruling,
-            waiting: Waiting::Answer(respond),
+            waiting: PendingRequest::Answer(respond),
         })?;
         response.await.unwrap_or_else(|_| Err(stopping()))
     }
@@ -177,7 +180,8 @@ impl Releases {
     }
 }
 
-/// What a read depends on, looked up before waiting, so that the read does not wait for unrelated writes.
+/// The principal and secret that a read depends on. They are looked up before waiting, so that the read does not wait
+/// for unrelated writes.
 pub(crate) struct ReadDependencies<'a> {
     caller: Caller,
     path: &'a str,
@@ -191,13 +195,13 @@ impl<'a> ReadDependencies<'a> {
         if progress.reached(progress.sample()) {
             return None;
         }
-        let found = member.on_scene(|scene, _| {
+        let lookup = member.with_scene(|scene, _| {
             let caller = Caller::find(scene, &client.key, client.login.load().as_deref()).ok()??;
             let parsed = Path::parse(path).ok()?;
-            let found = query::secret_at(scene.view, caller.subject.tenant, &parsed).ok()?;
-            Some((caller, found.map(|(id, _)| id)))
+            let lookup = query::secret_at(scene.view, caller.subject.tenant, &parsed).ok()?;
+            Some((caller, lookup.map(|(id, _)| id)))
         });
-        let (caller, secret) = found.ok().flatten()?;
+        let (caller, secret) = lookup.ok().flatten()?;
         Some(Self { caller, path, secret })
     }
 
@@ -217,7 +221,7 @@ pub(crate) async fn catch_up(
     member: &Member,
     min_index: u64,
     deadline: Deadline,
-    interested: Option<&ReadDependencies<'_>>,
+    dependencies: Option<&ReadDependencies<'_>>,
 ) -> Result<(), v1::Error> {
     if let Some(code) = member.standing().refusal() {
         return Err(error(
@@ -228,20 +232,20 @@ pub(crate) async fn catch_up(
     }
     let progress = member.consensus.progress();
     let sample: Sample = progress.sample();
-    let skip = interested.is_some_and(|interested| {
-        let interest = interested.interest();
+    let skip = dependencies.is_some_and(|dependencies| {
+        let interest = dependencies.interest();
         let check = |entry: &Unapplied| harmless(entry.kind, &entry.payload, &interest);
         member.consensus.all_unapplied(sample, check)
     });
-    let left = || Duration::from_millis(deadline.left_ms(member.host.boot_ms()));
+    let time_left = || Duration::from_millis(deadline.left_ms(member.host.boot_ms()));
     if !skip {
         progress
-            .wait_applied(sample, left())
+            .wait_applied(sample, time_left())
             .await
             .map_err(|late| not_fresh(member, late.target, late.applied))?;
     }
     if progress.applied() < min_index {
-        let reached = progress.wait_index(min_index, left()).await;
+        let reached = progress.wait_index(min_index, time_left()).await;
         reached.map_err(|late| not_fresh(member, late.target, late.applied))?;
     }
     Ok(())
@@ -260,13 +264,14 @@ fn stopping() -> v1::Error {
     error(Code::Overloaded, "the node is stopping", "ask another node")
 }
 
-/// The error for unreadable state: the node's log gets the details, the client learns that the node is at fault.
+/// Returns the error for unreadable state. The details go to the node's log, and the client learns only that the node
+/// is at fault.
 pub(crate) fn broken(fault: Fault) -> v1::Error {
     tracing::error!(%fault, "state cannot be read");
     error(Code::Internal, "the node cannot read its state", "ask another node")
 }
 
-/// An error as a response frame.
+/// Encodes an error as a response frame.
 pub fn failed(error: v1::Error) -> ResponseFrame {
     encode_response(
         &v1::Response {
@@ -276,19 +281,19 @@ pub fn failed(error: v1::Error) -> ResponseFrame {
     )
 }
 
-/// Records decisions group by group, and releases.
+/// Records decisions in groups, and then releases their fragments.
 pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
     let mut jobs = Vec::with_capacity(GROUP_MAX);
     while queue.recv_many(&mut jobs, GROUP_MAX).await > 0 {
-        let (rulings, waiting): (Vec<Ruling>, Vec<Waiting>) =
+        let (rulings, waiting): (Vec<Ruling>, Vec<PendingRequest>) =
             jobs.drain(..).map(|job| (job.ruling, job.waiting)).unzip();
         count(&member.counters.groups);
-        let news = Vec::from_iter(rulings.iter().filter_map(Ruling::news));
+        let notable = Vec::from_iter(rulings.iter().filter_map(Ruling::news));
         match gate::record(member.audit.as_ref(), rulings).await {
             Ok(recorded) => {
-                news.into_iter()
+                notable.into_iter()
                     .for_each(|(leaf, missing)| member.rights.recorded(leaf, missing));
-                finish(&member, recorded.into_iter().zip(waiting)).await;
+                finish_group(&member, recorded.into_iter().zip(waiting)).await;
             }
             Err(refused) => {
                 tracing::error!(%refused, "nothing is released without an audit record");
@@ -301,7 +306,7 @@ pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
     }
 }
 
-impl Waiting {
+impl PendingRequest {
     fn fail(self, error: v1::Error) {
         // The client may have gone.
         match self {
@@ -311,21 +316,22 @@ impl Waiting {
     }
 }
 
-/// An opened fragment that waits for the group's signature.
-struct Open {
+/// A reply and its decrypted fragment, which wait for the group's signature.
+struct UnsignedReply {
     reply: v1::ReadReply,
     fragment: ReleasedFragment,
-    /// The reply's leaf and its receipt's.
+    /// The leaf hashes of the reply and of its receipt.
     leaves: (Hash, Hash),
     respond: oneshot::Sender<ResponseFrame>,
 }
 
-async fn finish(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, Waiting)>) {
+/// Responds to each request of a group whose decisions have been recorded.
+async fn finish_group(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, PendingRequest)>) {
     let mut group = Vec::new();
     for (recorded, waiting) in recorded {
         match waiting {
-            Waiting::Answer(respond) => drop(respond.send(Ok(recorded))),
-            Waiting::Release {
+            PendingRequest::Answer(respond) => drop(respond.send(Ok(recorded))),
+            PendingRequest::Release {
                 read,
                 sensitive,
                 respond,
@@ -343,13 +349,13 @@ async fn finish(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, 
                 // Step 5: something that the decision may depend on was applied since; decide again.
                 let shown = member.shown.load();
                 if shown.sensitive != sensitive && !still_allowed(member, &read, &permit) {
-                    if let Err((error, respond)) = member.releases.again(member, read, respond).await {
+                    if let Err((error, respond)) = member.releases.decide_again(member, read, respond).await {
                         drop(respond.send(failed(error)));
                     }
                     continue;
                 }
                 match release(member, &read, permit, &receipt, shown.applied) {
-                    Ok((reply, fragment, leaves)) => group.push(Open {
+                    Ok((reply, fragment, leaves)) => group.push(UnsignedReply {
                         reply,
                         fragment,
                         leaves,
@@ -367,13 +373,13 @@ async fn finish(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, 
 
 impl Releases {
     /// Decides a read again after the state has changed; the new decision is recorded like the first.
-    async fn again(
+    async fn decide_again(
         &self,
         member: &Member,
         read: Box<Read>,
         respond: oneshot::Sender<ResponseFrame>,
     ) -> Result<(), (v1::Error, oneshot::Sender<ResponseFrame>)> {
-        let ruled = member.on_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
+        let ruled = member.with_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
         let (ruling, sensitive) = match ruled {
             Ok(Ok(ruled)) => ruled,
             Ok(Err(fault)) => return Err((broken(fault), respond)),
@@ -381,7 +387,7 @@ impl Releases {
         };
         let job = Job {
             ruling,
-            waiting: Waiting::Release {
+            waiting: PendingRequest::Release {
                 read,
                 sensitive,
                 respond,
@@ -403,10 +409,12 @@ impl Releases {
 }
 
 fn still_allowed(member: &Member, read: &Read, permit: &gate::Permit) -> bool {
-    let ruled = member.on_scene(|scene, _| read.rule(scene));
+    let ruled = member.with_scene(|scene, _| read.rule(scene));
     matches!(ruled, Ok(Ok(ruling)) if permit.stands_by(&ruling))
 }
 
+/// Decrypts the fragment for a permitted read. Returns the unsigned reply, the fragment, and the leaf hashes of the
+/// reply and of its receipt.
 fn release(
     member: &Member,
     read: &Read,
@@ -426,7 +434,7 @@ fn release(
             }
             GrantError::Mismatch => error(Code::Internal, refused.to_string(), ""),
         })?;
-    let no_fragment = |why: String| error(Code::NoValidFragment, why, "another node may hold one");
+    let no_fragment = |reason: String| error(Code::NoValidFragment, reason, "another node may hold one");
     let holder = member.holder.load_full();
     let holder = holder.ok_or_else(|| error(Code::Sealed, format!("node {} is sealed", member.node), ""))?;
     let unreadable = |fault: CheckFault| {
@@ -436,7 +444,7 @@ fn release(
     let record = grant.record().clone();
     let epoch = member.epochs.get(record.epoch);
     let point = epoch.and_then(|epoch| member.epochs.point(epoch, member.node));
-    if read.formats < SEATS_KNOWN && point != Some(member.node) {
+    if read.formats < FORMAT_WITH_SEATS && point != Some(member.node) {
         let told = "has it at the point of a node that it replaced, where this client's build does not look for it";
         return Err(no_fragment(format!("node {} {told}", member.node)));
     }
@@ -447,9 +455,9 @@ fn release(
     let released = if let Some(at_rest) = own {
         holder.release(grant, &at_rest)
     } else {
-        let kept = unproven_fragment(member, &record).map_err(|fault| unreadable(fault.into()))?;
-        match kept {
-            Some(kept) if unproven => holder.release_unproven(grant, &kept),
+        let stored = unproven_fragment(member, &record).map_err(|fault| unreadable(fault.into()))?;
+        match stored {
+            Some(stored) if unproven => holder.release_unproven(grant, &stored),
             Some(_) => {
                 let why = format!("the fragment of node {} is repaired, and cannot be proven", member.node);
                 return Err(no_fragment(why));
@@ -511,19 +519,19 @@ fn reply(
     })
 }
 
-/// Signs the group once and sends each reply with its path.
-fn send(member: &Member, group: Vec<Open>) {
-    let leaves: Vec<(Hash, Hash)> = group.iter().map(|open| open.leaves).collect();
+/// Signs the group once, and sends each reply with its Merkle path.
+fn send(member: &Member, group: Vec<UnsignedReply>) {
+    let leaves: Vec<(Hash, Hash)> = group.iter().map(|unsigned| unsigned.leaves).collect();
     let tree = Group::with_receipts(&leaves);
     let signed = member.boot.signing.sign(&tree.statement(&member.boot.signer));
     let size = 2 * leaves.len() as u64;
-    for (index, open) in (0_u64..).step_by(2).zip(group) {
-        let Open {
+    for (index, unsigned) in (0_u64..).step_by(2).zip(group) {
+        let UnsignedReply {
             mut reply,
             fragment,
             respond,
             ..
-        } = open;
+        } = unsigned;
         let frame = match (&signed, tree.path(index)) {
             (Ok(signature), Some(path)) => {
                 reply.group_size = size;

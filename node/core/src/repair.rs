@@ -1,6 +1,6 @@
-//! Gets this node's lost fragments back from t others (docs/specs/repair.md).
+//! Repairs this node's lost fragments with the help of t other nodes (docs/specs/repair.md).
 
-use crate::fragments::News;
+use crate::fragments::FragmentEvent;
 use crate::helping::named;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
@@ -18,18 +18,18 @@ use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::mpsc;
 
 /// How long a helper may take for all dealings of one request.
-const ANSWER: Duration = Duration::from_secs(5);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A version whose fragment this node lacks.
 #[derive(Debug, Clone)]
 pub(crate) struct MissingFragment {
     pub(crate) secret: SecretId,
     pub(crate) version: u64,
-    /// Its log index.
+    /// The log index of the dealing.
     pub(crate) index: u64,
-    /// Its dealing digest.
+    /// The digest of the dealing.
     pub(crate) digest: Hash,
-    /// Whether this node has an unproven one.
+    /// Whether this node has an unproven fragment of this version.
     pub(crate) unproven: bool,
 }
 
@@ -46,57 +46,57 @@ impl MissingFragment {
 
     fn record(&self, member: &Member) -> Option<VersionRecord> {
         let reader = member.store.reader();
-        let found = query::version(&ViewAdapter::new(&reader), self.secret, self.version);
-        let (record, _) = found.ok()??;
+        let lookup = query::version(&ViewAdapter::new(&reader), self.secret, self.version);
+        let (record, _) = lookup.ok()??;
         (record.log_index == self.index).then_some(record)
     }
 }
 
-/// What one set of helpers gave.
-struct RepairAttempt {
+/// The fragment that one set of helpers produced.
+struct HelperSetResult {
     set: Vec<u16>,
     fragment: Fragment,
     proven: bool,
 }
 
-/// How the repair of one fragment went.
+/// The progress of the repair of one fragment.
 #[derive(Default)]
-struct Attempt {
-    tried: Vec<RepairAttempt>,
-    /// Helpers that cannot help with it.
+struct FragmentRepair {
+    tried: Vec<HelperSetResult>,
+    /// The helpers that cannot help with this fragment.
     refused: BTreeSet<u16>,
     regained: Option<Regained>,
 }
 
-impl Attempt {
+impl FragmentRepair {
     fn is_proven(&self) -> bool {
         matches!(self.regained, Some(Regained::Proven(_)))
     }
 
-    /// The sets of helpers, and whether each gave the right s_r; `None` before a fragment is proven. Blinding numbers do not count:
-    /// an author who deals badly can spoil them for some sets.
+    /// Returns each set of helpers that was tried, and whether it produced the right s_r, or `None` until a fragment is
+    /// proven. Blinding numbers are ignored, because an author who deals badly can spoil them for some sets.
     fn verdicts(&self) -> Option<Vec<(&[u16], bool)>> {
         let right = self.tried.iter().find(|tried| tried.proven)?;
         let verdict = |tried| {
-            let RepairAttempt { set, fragment, .. }: &RepairAttempt = tried;
+            let HelperSetResult { set, fragment, .. }: &HelperSetResult = tried;
             (set.as_slice(), fragment.has_scalar_of(&right.fragment))
         };
         Some(self.tried.iter().map(verdict).collect())
     }
 }
 
-/// One search for lost fragments, and what it shows of the helpers.
-pub(crate) struct Search {
+/// One run of fragment repair, with its knowledge about the helpers.
+pub(crate) struct RepairRun {
     helpers: BTreeMap<u16, Helper>,
-    /// All sets of t helpers; those with a node that gave wrong parts come last.
+    /// All sets of t helpers. Sets with a node that sent wrong parts come last.
     sets: Vec<Vec<u16>>,
-    silent: BTreeSet<u16>,
+    unreachable_helpers: BTreeSet<u16>,
     /// Whether any set has answered.
     pub(crate) answered: bool,
 }
 
-impl Search {
-    /// The nodes that may help, each with the boot that the log shows.
+impl RepairRun {
+    /// Starts a run with all nodes that may help, each with its boot from the log.
     pub(crate) fn new(member: &Member) -> Self {
         let shown = member.shown.load();
         let others = member.peers.nodes().into_iter();
@@ -105,45 +105,46 @@ impl Search {
             Some((node, Helper { node, boot }))
         });
         let helpers: BTreeMap<u16, Helper> = booted.collect();
-        let able: Vec<u16> = helpers.keys().copied().collect();
-        let mut sets = helper_sets(&able, member.roster.threshold);
+        let candidates: Vec<u16> = helpers.keys().copied().collect();
+        let mut sets = helper_sets(&candidates, member.roster.threshold);
         let liars = member.holdings.liars();
         sets.sort_by_key(|set| set.iter().any(|node| liars.contains(node)));
         Self {
             helpers,
             sets,
-            silent: BTreeSet::new(),
+            unreachable_helpers: BTreeSet::new(),
             answered: false,
         }
     }
 
-    /// Has others compute these fragments. Whatever comes back is handed on to be stored; returns how many did.
+    /// Asks the other nodes to compute these fragments, and passes the results on to be stored. Returns how many were
+    /// repaired.
     pub(crate) async fn regain(
         &mut self,
         member: &Member,
-        lacking: &[MissingFragment],
-        news: &mpsc::UnboundedSender<News>,
+        missing: &[MissingFragment],
+        events: &mpsc::UnboundedSender<FragmentEvent>,
     ) -> u64 {
-        let mut attempts: Vec<Attempt> = lacking.iter().map(|_| Attempt::default()).collect();
-        // First from proven fragments alone; then, for what is left, from any.
+        let mut attempts: Vec<FragmentRepair> = missing.iter().map(|_| FragmentRepair::default()).collect();
+        // The first pass uses only proven fragments. The second uses any fragments, for the dealings that remain.
         for unproven in [false, true] {
-            let open = |attempt: &Attempt| match unproven {
+            let open = |attempt: &FragmentRepair| match unproven {
                 false => !attempt.is_proven(),
                 true => attempt.regained.is_none(),
             };
             for set in self.sets.clone() {
-                self.round(member, lacking, &mut attempts, (&set, unproven), open).await;
+                self.round(member, missing, &mut attempts, (&set, unproven), open).await;
             }
             attempts.iter_mut().for_each(|attempt| attempt.refused.clear());
         }
-        self.name_liar(member, lacking, &mut attempts).await;
+        self.identify_faulty_helper(member, missing, &mut attempts).await;
         let mut regained = 0;
-        for (lacking, attempt) in lacking.iter().zip(attempts) {
+        for (missing, attempt) in missing.iter().zip(attempts) {
             let proven = attempt.is_proven();
-            if let Some(fragment) = attempt.regained.filter(|_| proven || !lacking.unproven) {
+            if let Some(fragment) = attempt.regained.filter(|_| proven || !missing.unproven) {
                 regained += 1;
                 // The receiver is gone only while the node stops.
-                let _ = news.send(News::Regained(lacking.clone(), fragment));
+                let _ = events.send(FragmentEvent::Regained(missing.clone(), fragment));
             }
         }
         regained
@@ -153,22 +154,22 @@ impl Search {
     async fn round(
         &mut self,
         member: &Member,
-        lacking: &[MissingFragment],
-        attempts: &mut [Attempt],
+        missing: &[MissingFragment],
+        attempts: &mut [FragmentRepair],
         (set, unproven): (&[u16], bool),
-        open: impl Fn(&Attempt) -> bool,
+        open: impl Fn(&FragmentRepair) -> bool,
     ) {
-        let able = |attempt: &Attempt| set.iter().all(|node| !attempt.refused.contains(node));
+        let can_help = |attempt: &FragmentRepair| set.iter().all(|node| !attempt.refused.contains(node));
         let wanted: Vec<usize> = (0..attempts.len())
             .filter(|place| {
                 attempts
                     .get(*place)
-                    .is_some_and(|attempt| open(attempt) && able(attempt))
+                    .is_some_and(|attempt| open(attempt) && can_help(attempt))
             })
             .collect();
         let mut session = [0; 32];
         if wanted.is_empty()
-            || set.iter().any(|node| self.silent.contains(node))
+            || set.iter().any(|node| self.unreachable_helpers.contains(node))
             || member.host.random(&mut session).is_err()
         {
             return;
@@ -178,11 +179,11 @@ impl Search {
             return;
         };
         let dealing = |place: &usize| {
-            let lacking = lacking.get(*place)?;
+            let missing = missing.get(*place)?;
             Some(v1::Dealing {
-                secret: lacking.secret.bytes().to_vec().into(),
-                version: lacking.version,
-                digest: lacking.digest.to_vec().into(),
+                secret: missing.secret.bytes().to_vec().into(),
+                version: missing.version,
+                digest: missing.digest.to_vec().into(),
             })
         };
         let request = v1::Repair {
@@ -191,42 +192,42 @@ impl Search {
             dealings: wanted.iter().filter_map(dealing).collect(),
             unproven,
         };
-        let asked = set.iter().map(async |node| {
+        let requests = set.iter().map(async |node| {
             let kind = peer_request::Kind::Repair(request.clone());
-            member.peers.ask_for_secret(*node, kind, ANSWER).await
+            member.peers.ask_for_secret(*node, kind, HELPER_TIMEOUT).await
         });
         let mut answers = Vec::new();
-        for (node, answer) in set.iter().zip(join_all(asked).await) {
+        for (node, answer) in set.iter().zip(join_all(requests).await) {
             match answer {
                 Ok((peer_response::Result::Repaired(answer), parts)) => {
-                    let parts = Parts::of(&answer, &parts, wanted.len());
+                    let parts = HelperParts::of(&answer, &parts, wanted.len());
                     let refused = wanted.iter().zip(parts.iter().flat_map(|parts| &parts.0));
-                    for (place, _) in refused.filter(|(_, part)| part.is_none()) {
-                        if let Some(attempt) = attempts.get_mut(*place) {
+                    for (position, _) in refused.filter(|(_, part)| part.is_none()) {
+                        if let Some(attempt) = attempts.get_mut(*position) {
                             attempt.refused.insert(*node);
                         }
                     }
                     answers.extend(parts);
                 }
-                // Another helper may have been silent, whose mask key it needs.
+                // This helper may need the mask key of another helper that did not respond.
                 Ok((peer_response::Result::Error(refused), _)) => {
                     tracing::debug!(node, why = refused.message, "a node does not help to repair fragments");
                 }
                 Ok(_) => {}
-                Err(_) => drop(self.silent.insert(*node)),
+                Err(_) => drop(self.unreachable_helpers.insert(*node)),
             }
         }
         if answers.len() < set.len() {
             return;
         }
         self.answered = true;
-        for (nth, place) in wanted.iter().enumerate() {
+        for (nth, position) in wanted.iter().enumerate() {
             let parts = answers.iter().map(|parts| parts.0.get(nth)?.as_ref());
-            let (Some(parts), Some(attempt)) = (parts.collect::<Option<Vec<_>>>(), attempts.get_mut(*place)) else {
+            let (Some(parts), Some(attempt)) = (parts.collect::<Option<Vec<_>>>(), attempts.get_mut(*position)) else {
                 continue;
             };
             let fragment = RepairPart::sum(parts);
-            let record = lacking.get(*place).and_then(|lacking| lacking.record(member));
+            let record = missing.get(*position).and_then(|missing| missing.record(member));
             let (Some(record), Some(holder)) = (record, member.holder.load_full()) else {
                 continue;
             };
@@ -236,7 +237,7 @@ impl Search {
                     if attempt.regained.is_none() || proven {
                         attempt.regained = Some(regained);
                     }
-                    attempt.tried.push(RepairAttempt {
+                    attempt.tried.push(HelperSetResult {
                         set: set.to_vec(),
                         fragment,
                         proven,
@@ -248,28 +249,29 @@ impl Search {
         }
     }
 
-    /// If some helpers gave a right fragment and others a wrong one, tries it with all sets, and names the one helper with whom it
-    /// is always wrong, and without whom it is always right.
-    async fn name_liar(&mut self, member: &Member, lacking: &[MissingFragment], attempts: &mut [Attempt]) {
-        let contradicts = |attempt: &Attempt| {
+    /// Identifies a helper that sends wrong parts. If some sets produced a right fragment and others a wrong one, this
+    /// tries all sets, and blames the helper with whom the fragment is always wrong and without whom it is always
+    /// right.
+    async fn identify_faulty_helper(&mut self, member: &Member, missing: &[MissingFragment], attempts: &mut [FragmentRepair]) {
+        let contradicts = |attempt: &FragmentRepair| {
             let verdicts = attempt.verdicts().unwrap_or_default();
             verdicts.iter().any(|(_, right)| !right)
         };
-        let Some(place) = attempts.iter().position(contradicts) else {
+        let Some(position) = attempts.iter().position(contradicts) else {
             return;
         };
-        let (Some(lacking), Some(attempt)) = (lacking.get(place), attempts.get_mut(place)) else {
+        let (Some(missing), Some(attempt)) = (missing.get(position), attempts.get_mut(position)) else {
             return;
         };
-        let (one, again) = (std::slice::from_ref(lacking), std::slice::from_mut(attempt));
+        let (single_missing, single_attempt) = (std::slice::from_ref(missing), std::slice::from_mut(attempt));
         for set in self.sets.clone() {
-            let untried = |attempt: &Attempt| attempt.tried.iter().all(|tried| tried.set != set);
-            self.round(member, one, again, (&set, false), untried).await;
+            let untried = |attempt: &FragmentRepair| attempt.tried.iter().all(|tried| tried.set != set);
+            self.round(member, single_missing, single_attempt, (&set, false), untried).await;
         }
         let verdicts = attempt.verdicts().unwrap_or_default();
-        let all = verdicts.len() == self.sets.len();
+        let tried_all_sets = verdicts.len() == self.sets.len();
         let mut helpers = self.helpers.keys();
-        let liar = helpers.find(|node| all && verdicts.iter().all(|(set, right)| set.contains(node) != *right));
+        let liar = helpers.find(|node| tried_all_sets && verdicts.iter().all(|(set, right)| set.contains(node) != *right));
         match liar {
             Some(node) => tracing::error!(node, "a node gives wrong parts of fragments"),
             None => tracing::error!("one of the other nodes gave a wrong part of a fragment"),
@@ -278,10 +280,10 @@ impl Search {
     }
 }
 
-/// One helper's parts; `None` where it cannot help.
-struct Parts(Vec<Option<RepairPart>>);
+/// One helper's parts, one for each requested dealing. An entry is `None` if the helper cannot help with it.
+struct HelperParts(Vec<Option<RepairPart>>);
 
-impl Parts {
+impl HelperParts {
     fn of(answer: &v1::Repaired, parts: &SecretBytes, wanted: usize) -> Option<Self> {
         let mut chunks = parts.expose().chunks_exact(64);
         let refused: BTreeSet<usize> = answer

@@ -1,4 +1,4 @@
-//! What clients ask: each request is parsed, and handed to the module that answers it.
+//! Client requests: each is parsed and dispatched to the module that answers it.
 
 use crate::after_boot;
 use crate::answers::Answering;
@@ -22,21 +22,21 @@ use symbolon_wire::limits::REQUEST_BYTES_MAX;
 use symbolon_wire::reply::{ResponseFrame, encode_response};
 use symbolon_wire::v1::{self, request, response};
 
-/// The client that asks, owned for as long as the request lives.
+/// The client that sent a request. The request owns this value for as long as it lives.
 #[derive(Debug, Clone)]
 pub struct Client {
-    /// The key that the connection showed.
+    /// The hash of the key that the client authenticated with.
     pub key: Hash,
-    /// The token with which it logged in on this connection, if it did.
+    /// The client's OIDC login on this connection, if it has logged in.
     pub login: Arc<ArcSwapOption<Login>>,
-    /// Its address.
+    /// The client's IP address.
     pub source: IpAddr,
-    /// What its connection may occupy.
+    /// The memory budgets of the client's connection.
     pub room: Arc<Room>,
 }
 
 impl Client {
-    /// The client of a new connection.
+    /// Creates the client of a new connection.
     #[must_use]
     pub fn new(key: Hash, source: IpAddr) -> Self {
         Self {
@@ -48,39 +48,39 @@ impl Client {
     }
 }
 
-/// An answer, and the room that it takes until the client has taken it.
+/// A response, and the memory that is reserved for it until the client has read it.
 pub type ReservedResponse = (ResponseFrame, Option<LargeReply>);
 
-/// Whether the client's key belongs to a live principal.
+/// Returns whether the client's key belongs to a live principal.
 pub fn is_registered(member: &Member, client: &Client) -> bool {
     matches!(member.caller(client), Ok(Some(_)))
 }
 
-/// Answers a request that has arrived whole. `gone` completes when the client no longer waits for the answer. A watch
-/// then ends, with `None`; all other requests are finished.
+/// Answers a completely received request. `client_gone` completes when the client no longer waits for the response. A watch is
+/// then cancelled and returns `None`. All other requests run to completion.
 pub async fn answer(
     member: &Arc<Member>,
     client: Client,
-    stranger: bool,
+    is_unregistered: bool,
     bytes: Bytes,
-    gone: impl Future,
+    client_gone: impl Future,
 ) -> Option<ReservedResponse> {
     let request_hash = sha256(&bytes);
     let parsed = parse(member, bytes);
     if let Ok((_, formats)) = parsed
-        && !stranger
+        && !is_unregistered
     {
         member.old_clients.note(&client.key, formats);
     }
     let formats = parsed.as_ref().map_or(0, |(_, formats)| *formats);
     let kind = match parsed.map(|(kind, _)| kind) {
-        Ok(kind) if stranger && is_recorded(&kind) && !member.strangers.take(0) => {
+        Ok(kind) if is_unregistered && is_recorded(&kind) && !member.strangers.take(0) => {
             count(&member.counters.denials);
             return Some((failed(unknown_key()), None));
         }
         Ok(request::Kind::Read(read)) => {
-            let asked = (request_hash, formats);
-            return Some(member.releases.read(member, client, asked, read).await);
+            let request_info = (request_hash, formats);
+            return Some(member.releases.read(member, client, request_info, read).await);
         }
         Ok(kind) => kind,
         Err(refused) => return Some((failed(refused), None)),
@@ -92,33 +92,33 @@ pub async fn answer(
     };
     let answering = Answering {
         purpose: &purpose,
-        secrets: member.secrets_asked(&client, None),
+        secrets: member.count_requested_secrets(&client, None),
         member,
         client: &client,
         login: client.login.load_full(),
         request_hash: &request_hash,
     };
-    let answered = match kind {
+    let outcome = match kind {
         request::Kind::Watch(watch) => tokio::select! {
             biased;
-            answered = answering.watch(watch) => answered,
-            _ = gone => return None,
+            outcome = answering.watch(watch) => outcome,
+            _ = client_gone => return None,
         },
         request::Kind::Rights(rights) => tokio::select! {
             biased;
-            answered = answering.rights(rights) => answered,
-            _ = gone => return None,
+            outcome = answering.rights(rights) => outcome,
+            _ = client_gone => return None,
         },
-        kind => answer_of(&answering, kind).await,
+        kind => dispatch(&answering, kind).await,
     };
-    let frame = match answered {
+    let frame = match outcome {
         Ok(result) => encode_response(&v1::Response { result: Some(result) }, None),
         Err(refused) => failed(refused),
     };
     Some((frame, None))
 }
 
-/// Whether the audit log records a refusal of such a request.
+/// Returns whether the audit log records a denial of this kind of request.
 fn is_recorded(kind: &request::Kind) -> bool {
     use request::Kind::{
         Anchor, Attempts, GoOn, Holders, Login, Operators, Outcomes, Report, Rights, Rosters, Status, Submit,
@@ -163,8 +163,8 @@ fn parse(member: &Member, bytes: Bytes) -> Result<(request::Kind, u32), v1::Erro
     }
 }
 
-/// Everything but reads and watches.
-async fn answer_of(answering: &Answering<'_>, kind: request::Kind) -> Result<response::Result, v1::Error> {
+/// Dispatches every request other than reads, watches and waits for permission changes.
+async fn dispatch(answering: &Answering<'_>, kind: request::Kind) -> Result<response::Result, v1::Error> {
     let Answering { member, client, .. } = answering;
     let standing = member.standing();
     if let (Some(code), false) = (standing.ended(), matches!(kind, request::Kind::Status(_))) {
@@ -175,12 +175,12 @@ async fn answer_of(answering: &Answering<'_>, kind: request::Kind) -> Result<res
         request::Kind::Submit(command) => submit::submit(member, client, command)
             .await
             .map(response::Result::Submitted),
-        request::Kind::Outcomes(asked) => outcomes::outcomes(member, client, asked).await,
+        request::Kind::Outcomes(request) => outcomes::outcomes(member, client, request).await,
         request::Kind::List(list) => answering.list(list).await,
         request::Kind::Metadata(metadata) => answering.metadata(metadata).await,
         request::Kind::Operators(operators) => answering.operators(operators).await,
-        request::Kind::Rosters(asked) => Ok(response::Result::Rosters(v1::RostersReply {
-            steps: member.rosters.steps_after(asked.after).to_vec(),
+        request::Kind::Rosters(request) => Ok(response::Result::Rosters(v1::RostersReply {
+            steps: member.rosters.steps_after(request.after).to_vec(),
             successor: member.shown.load().successor.as_ref().map(|next| next.step.clone()),
         })),
         request::Kind::Successor(step) => succession::propose(member, client, step)
@@ -195,13 +195,13 @@ async fn answer_of(answering: &Answering<'_>, kind: request::Kind) -> Result<res
         request::Kind::Audit(audit) => answering.audit(audit).await,
         request::Kind::Anchor(anchor) => answering.anchor(anchor).await,
         request::Kind::Proof(proof) => answering.proof(proof).await,
-        request::Kind::LostFragments(asked) => answering.lost_fragments(asked.unproven).await,
+        request::Kind::LostFragments(request) => answering.lost_fragments(request.unproven).await,
         request::Kind::Policies(policies) => answering.policies(policies).await,
         request::Kind::Principals(principals) => answering.principals(principals).await,
         request::Kind::Login(login) => answering.log_in(login).await,
         request::Kind::Attempts(_) => answering.attempts().await,
-        request::Kind::Holders(asked) => answering.holders(asked).await,
-        request::Kind::Issuers(asked) => answering.issuers(asked).await,
+        request::Kind::Holders(request) => answering.holders(request).await,
+        request::Kind::Issuers(request) => answering.issuers(request).await,
         request::Kind::Report(report) => {
             known(member, client)?;
             gossip::report(member, &report);

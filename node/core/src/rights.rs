@@ -1,5 +1,6 @@
-//! Tells programs that their rights have changed, and approvers who waits for them (docs/contributing/design/approvals.md).
-//! These requests leave no audit entry: attempts and approvals have theirs.
+//! Notifies programs that their permissions have changed, and shows approvers who is waiting for them
+//! (docs/contributing/design/approvals.md). These requests leave no audit entry, because attempts and approvals have
+//! their own.
 
 use crate::answers::{Answer, Answering};
 use crate::attempts::Attempts;
@@ -28,38 +29,41 @@ use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Waiting requests of one key: many programs may run as one agent.
-const OF_ONE_MAX: usize = 2_048;
-/// The least time between two looks for one request.
-const GATHER: Duration = Duration::from_millis(50);
-/// Requests that wake together look one after the other, this far apart, so that reads get their turn.
-const SPACING: Duration = Duration::from_micros(100);
-/// Principals that are read at once.
-const PAGE: usize = 1_000;
+/// The maximum number of waiting requests of one key. Many programs may run as one agent.
+const WAITING_PER_KEY_MAX: usize = 2_048;
+/// The minimum time between two permission checks for one request.
+const RECHECK_DELAY: Duration = Duration::from_millis(50);
+/// Requests that wake together check their permissions one after the other, this far apart, so that reads are not
+/// starved.
+const WAKE_SPACING: Duration = Duration::from_micros(100);
+/// The number of principals that are read in one batch.
+const PRINCIPALS_PER_BATCH: usize = 1_000;
 
-/// What a member keeps for this.
+/// A member's state for permission notifications and pending approvals.
 #[derive(Default)]
 pub(crate) struct Rights {
-    /// Rings when anybody's rights may have changed.
+    /// Signals when any principal's permissions may have changed.
     changed: Sender<()>,
-    /// Counts what approvers and auditors want to hear of.
+    /// Counts the events that approvers and auditors are notified of.
     news: Sender<u64>,
+    /// The number of waiting requests, by client key.
     waiting: Arc<Watchers>,
     pub(crate) attempts: Mutex<Attempts>,
     volume: Mutex<Volume>,
 }
 
 impl Rights {
-    pub(crate) fn have_changed(&self) {
+    /// Wakes all requests that wait for a permission change.
+    pub(crate) fn notify_changed(&self) {
         self.changed.send_replace(());
     }
 
-    /// The audit log has an entry that people should hear of.
+    /// Notifies approvers and auditors that the audit log has an entry of interest.
     pub(crate) fn announce(&self) {
         self.news.send_modify(|count| *count += 1);
     }
 
-    /// A flagged decision, or one that lacked approvals, is in the audit log.
+    /// Handles a recorded decision that is flagged, or that lacked `missing` approvals.
     pub(crate) fn recorded(&self, leaf: v1::AuditLeaf, missing: u32) {
         if missing == 0 || lock(&self.attempts).note(leaf, missing) {
             self.announce();
@@ -68,8 +72,9 @@ impl Rights {
 }
 
 impl Member {
-    /// `context.secrets` for a client that asks for this secret, or for none. Nothing is counted unless a policy uses it.
-    pub(crate) fn secrets_asked(&self, client: &Client, path: Option<&str>) -> u32 {
+    /// Counts a client's request for the secret at `path`, if any, and returns the value of `context.secrets`. Nothing
+    /// is counted unless a policy uses that value.
+    pub(crate) fn count_requested_secrets(&self, client: &Client, path: Option<&str>) -> u32 {
         let shown = self.shown.load();
         match shown.policies.counts_secrets() && crate::requests::is_registered(self, client) {
             true => lock(&self.rights.volume).count(&client.key, path, shown.log_time_ms),
@@ -78,32 +83,34 @@ impl Member {
     }
 }
 
-/// A caller's rights at one moment.
-struct Look {
+/// A caller's permissions at one moment.
+struct PermissionSnapshot {
+    /// A hash of everything that determines the permissions, which the client sends back to detect changes.
     known: Bytes,
-    /// When they change by themselves.
-    ends_in: Option<Duration>,
-    hears_news: bool,
+    /// The time until the permissions change because something expires.
+    expires_in: Option<Duration>,
+    /// Whether the caller is notified of events for approvers and auditors.
+    receives_events: bool,
 }
 
 impl Answering<'_> {
-    fn as_caller<T>(&self, answer: impl FnOnce(&Scene<'_>, &Caller) -> Result<T, Fault>) -> Result<T, v1::Error> {
-        let answered = self.on_scene(|scene| {
+    fn with_caller<T>(&self, answer: impl FnOnce(&Scene<'_>, &Caller) -> Result<T, Fault>) -> Result<T, v1::Error> {
+        let result = self.with_scene(|scene| {
             let caller = Caller::find(scene, &self.client.key, self.login.as_deref())?;
             caller.map(|caller| answer(scene, &caller)).transpose()
         });
-        answered?.ok_or_else(unknown_key)
+        result?.ok_or_else(unknown_key)
     }
 
-    /// Answers once the caller's rights are not the known ones, or after a bounded wait.
+    /// Responds once the caller's permissions differ from those that it knows, or after a bounded wait.
     pub(crate) async fn rights(&self, request: v1::RightsRequest) -> Answer {
         let rights = &self.member.rights;
-        let by = Instant::now() + Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
         let (mut changed, mut news) = (rights.changed.subscribe(), rights.news.subscribe());
-        let turn = SPACING * u32::try_from(rights.changed.receiver_count()).unwrap_or(u32::MAX);
+        let wake_window = WAKE_SPACING * u32::try_from(rights.changed.receiver_count()).unwrap_or(u32::MAX);
         self.fresh(0).await?;
-        let place = rights.waiting.enter_up_to(&self.client.key, OF_ONE_MAX);
-        let _place = place.map_err(|_| {
+        let slot = rights.waiting.enter_up_to(&self.client.key, WAITING_PER_KEY_MAX);
+        let _slot = slot.map_err(|_| {
             error(
                 Code::Overloaded,
                 "too many programs wait for their rights",
@@ -112,65 +119,65 @@ impl Answering<'_> {
         })?;
         loop {
             let count = request.news.then(|| *news.borrow_and_update());
-            let look = self.as_caller(|scene, caller| Ok(self.look_at(scene, caller, count)))?;
-            if look.known != request.known || Instant::now() >= by {
-                return Ok(response::Result::Rights(v1::RightsReply { known: look.known }));
+            let snapshot = self.with_caller(|scene, caller| Ok(self.snapshot_permissions(scene, caller, count)))?;
+            if snapshot.known != request.known || Instant::now() >= deadline {
+                return Ok(response::Result::Rights(v1::RightsReply { known: snapshot.known }));
             }
-            let ends = look
-                .ends_in
-                .and_then(|time| Instant::now().checked_add(time.max(GATHER)));
+            let expiry = snapshot
+                .expires_in
+                .and_then(|time| Instant::now().checked_add(time.max(RECHECK_DELAY)));
             tokio::select! {
                 biased;
                 _ = changed.changed() => {
                     let share = f64::from(self.client.key.first().copied().unwrap_or_default()) / 255.0;
-                    sleep(GATHER + turn.mul_f64(share)).await;
+                    sleep(RECHECK_DELAY + wake_window.mul_f64(share)).await;
                     changed.mark_unchanged();
                 }
-                _ = news.changed(), if look.hears_news => sleep(GATHER).await,
-                () = sleep_until(ends.map_or(by, |ends| ends.min(by))) => {}
+                _ = news.changed(), if snapshot.receives_events => sleep(RECHECK_DELAY).await,
+                () = sleep_until(expiry.map_or(deadline, |expiry| expiry.min(deadline))) => {}
             }
         }
     }
 
-    fn look_at(&self, scene: &Scene<'_>, caller: &Caller, news: Option<u64>) -> Look {
+    fn snapshot_permissions(&self, scene: &Scene<'_>, caller: &Caller, news: Option<u64>) -> PermissionSnapshot {
         let subject = &caller.subject;
         let mut parts = scene.policies.hash().to_vec();
-        let mut ends = vec![subject.record.expires_ms];
-        for one in std::iter::once(subject).chain(subject.approvals.iter().map(|given| &given.approver)) {
+        let mut expiries = vec![subject.record.expires_ms];
+        for principal in std::iter::once(subject).chain(subject.approvals.iter().map(|active| &active.approver)) {
             // A job's expiry is that of its token, which may be another at each node.
             parts.extend(
                 PrincipalRecord {
                     expires_ms: 0,
-                    ..one.record.clone()
+                    ..principal.record.clone()
                 }
                 .encode_length_delimited_to_vec(),
             );
-            for suspension in one.suspensions.iter().filter(|one| one.lasts(scene.log_time_ms)) {
+            for suspension in principal.suspensions.iter().filter(|suspension| suspension.lasts(scene.log_time_ms)) {
                 parts.extend(suspension.until_ms.to_be_bytes());
-                ends.push(suspension.until_ms);
+                expiries.push(suspension.until_ms);
             }
         }
-        ends.extend(subject.approvals.iter().map(|given| given.approval.until_ms));
+        expiries.extend(subject.approvals.iter().map(|active| active.approval.until_ms));
         let news = news.filter(|_| subject.is_approver() || gate::may(scene, &self.asker(), caller, Action::ReadAudit));
         parts.extend(news.into_iter().flat_map(u64::to_be_bytes));
-        let first = ends.into_iter().filter(|end| *end != 0).min();
-        Look {
+        let earliest = expiries.into_iter().filter(|end| *end != 0).min();
+        PermissionSnapshot {
             known: Bytes::copy_from_slice(&sha256(&parts)),
-            ends_in: first.map(|end| Duration::from_millis(end.saturating_sub(later_clock(scene)))),
-            hears_news: news.is_some(),
+            expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(later_clock(scene)))),
+            receives_events: news.is_some(),
         }
     }
 
-    /// The attempts that the caller may approve, and has not.
+    /// Returns the attempts that the caller may approve and has not approved yet.
     pub(crate) async fn attempts(&self) -> Answer {
         self.fresh(0).await?;
-        let attempts = self.as_caller(|scene, Caller { subject, .. }| {
+        let attempts = self.with_caller(|scene, Caller { subject, .. }| {
             if !subject.is_approver() {
                 return Ok(None);
             }
             let all = lock(&self.member.rights.attempts).shown(scene.log_time_ms);
             let level = query::feature_level(scene.view)?;
-            let (mut holders, mut shown) = (BTreeMap::new(), Vec::new());
+            let (mut holders, mut visible) = (BTreeMap::new(), Vec::new());
             for attempt in all {
                 let Ok(id) = PrincipalId::parse(&attempt.holder) else {
                     continue;
@@ -182,63 +189,63 @@ impl Answering<'_> {
                 let Some(Subject { record, approvals, .. }) = holder else {
                     continue;
                 };
-                let what = v1::Approved {
+                let item = v1::Approved {
                     action: attempt.action.clone(),
                     path: attempt.path.clone(),
                     folder: false,
                 };
                 if awaits_answer(scene, subject, &attempt, approvals)
                     && !subject.is_related_to(record, level)
-                    && could_approve(scene, subject, record, &what)
+                    && could_approve(scene, subject, record, &item)
                 {
-                    shown.push(v1::Attempt {
+                    visible.push(v1::Attempt {
                         owner: record.owner.clone(),
                         ..attempt
                     });
                 }
             }
-            Ok(Some(fitting(shown)))
+            Ok(Some(limit_to_response_size(visible)))
         })?;
-        let attempts = attempts.ok_or_else(no_person)?;
+        let attempts = attempts.ok_or_else(not_a_person_error)?;
         Ok(response::Result::Attempts(v1::AttemptsReply { attempts }))
     }
 
-    /// What an approver must know to sign, and the approvals in force.
+    /// Returns the information that an approver needs in order to sign, and the active approvals.
     pub(crate) async fn holders(&self, request: v1::HoldersRequest) -> Answer {
         self.fresh(request.min_index).await?;
-        let reply = self.as_caller(|scene, Caller { subject, .. }| {
+        let reply = self.with_caller(|scene, Caller { subject, .. }| {
             let is_named =
-                |one: &PrincipalRecord| one.name == request.name || one.name.rsplit('/').next() == Some(&request.name);
+                |record: &PrincipalRecord| record.name == request.name || record.name.rsplit('/').next() == Some(&request.name);
             let (mut holders, mut page) = (Vec::new(), vec![subject.record.clone()]);
             if subject.is_approver() {
-                page = query::principals(scene.view, &[], PAGE)?;
+                page = query::principals(scene.view, &[], PRINCIPALS_PER_BATCH)?;
             } else if !request.name.is_empty() && !is_named(&subject.record) {
                 return Ok(None);
             }
             loop {
-                for record in page.iter().filter(|one| request.name.is_empty() || is_named(one)) {
+                for record in page.iter().filter(|record| request.name.is_empty() || is_named(record)) {
                     let mut holder = holder(scene, subject, record)?;
                     if request.name.is_empty() {
                         keep_active(scene, record, &mut holder.approvals)?;
                     }
                     holders.extend(Some(holder).filter(|holder| is_named(record) || !holder.approvals.is_empty()));
                 }
-                match page.last().filter(|_| page.len() == PAGE) {
-                    Some(last) => page = query::principals(scene.view, &last.id, PAGE)?,
+                match page.last().filter(|_| page.len() == PRINCIPALS_PER_BATCH) {
+                    Some(last) => page = query::principals(scene.view, &last.id, PRINCIPALS_PER_BATCH)?,
                     None => {
                         return Ok(Some(v1::HoldersReply {
-                            holders: fitting(holders),
+                            holders: limit_to_response_size(holders),
                             state_index: scene.state_index,
                         }));
                     }
                 }
             }
         })?;
-        reply.map(response::Result::Holders).ok_or_else(no_person)
+        reply.map(response::Result::Holders).ok_or_else(not_a_person_error)
     }
 }
 
-fn no_person() -> v1::Error {
+fn not_a_person_error() -> v1::Error {
     let next = "an operator registers a person: symbolon agent register --kind person";
     error(
         Code::Denied,
@@ -249,18 +256,18 @@ fn no_person() -> v1::Error {
 
 /// Returns whether an approver's answer to this attempt would make a difference. `approvals` are those of its holder.
 fn awaits_answer(scene: &Scene<'_>, approver: &Subject, attempt: &v1::Attempt, approvals: &[ActiveApproval]) -> bool {
-    let covers = |given: &&ActiveApproval| {
-        let mut items = given.approval.what.iter();
+    let covers = |active: &&ActiveApproval| {
+        let mut items = active.approval.what.iter();
         items.any(|item| item.covers(&attempt.action, &attempt.path, false))
     };
     let mut covering = approvals.iter().filter(covers);
-    let is_own = |given: &ActiveApproval| given.approver.id == approver.id;
+    let is_own = |active: &ActiveApproval| active.approver.id == approver.id;
     if !has_mark(&attempt.purpose, EXTENSION_MARK) {
         return !covering.any(is_own);
     }
     // Once the approval has expired, it is too late to extend it.
-    let expires_soon = |given: &ActiveApproval| given.approval.expires_soon(later_clock(scene));
-    covering.clone().any(expires_soon) && !covering.any(|given| is_own(given) && !expires_soon(given))
+    let expires_soon = |active: &ActiveApproval| active.approval.expires_soon(later_clock(scene));
+    covering.clone().any(expires_soon) && !covering.any(|active| is_own(active) && !expires_soon(active))
 }
 
 /// Removes the approvals that do not count now, such as those of a suspended approver.
@@ -272,25 +279,25 @@ fn keep_active(scene: &Scene<'_>, holder: &PrincipalRecord, approvals: &mut Vec<
         rule: "a principal's record has a valid id",
     })?;
     let live = query::principal(scene.view, id, scene.log_time_ms)?;
-    let all_given = live.map(|holder| holder.approvals).unwrap_or_default();
+    let all_active = live.map(|holder| holder.approvals).unwrap_or_default();
     approvals.retain_mut(|approval| {
         let key = |approval: &v1::Approval| (approval.approver.clone(), approval.since_ms, approval.refused);
-        let Some(given) = all_given.iter().find(|given| key(&given.approval) == key(approval)) else {
+        let Some(active) = all_active.iter().find(|active| key(&active.approval) == key(approval)) else {
             return false;
         };
         approval
             .what
-            .retain(|what| given.counts(scene.policies, holder, what, scene.log_time_ms));
+            .retain(|item| active.counts(scene.policies, holder, item, scene.log_time_ms));
         !approval.what.is_empty()
     });
     Ok(())
 }
 
-fn could_approve(scene: &Scene<'_>, caller: &Subject, holder: &PrincipalRecord, what: &v1::Approved) -> bool {
+fn could_approve(scene: &Scene<'_>, caller: &Subject, holder: &PrincipalRecord, item: &v1::Approved) -> bool {
     let now_ms = scene.log_time_ms;
-    caller.suspension(&what.path, now_ms).is_none()
+    caller.suspension(&item.path, now_ms).is_none()
         && caller
-            .may_approve(scene.policies, &holder.name, what, (now_ms, 1))
+            .may_approve(scene.policies, &holder.name, item, (now_ms, 1))
             .allowed()
 }
 
@@ -300,11 +307,11 @@ fn holder(scene: &Scene<'_>, caller: &Subject, record: &PrincipalRecord) -> Resu
         mut approvals,
         ..
     } = grants(record)?;
-    approvals.retain_mut(|one| {
-        if ![&record.id, &one.approver].contains(&&caller.record.id) {
-            one.what.retain(|what| could_approve(scene, caller, record, what));
+    approvals.retain_mut(|approval| {
+        if ![&record.id, &approval.approver].contains(&&caller.record.id) {
+            approval.what.retain(|item| could_approve(scene, caller, record, item));
         }
-        one.until_ms > scene.log_time_ms && !one.what.is_empty()
+        approval.until_ms > scene.log_time_ms && !approval.what.is_empty()
     });
     Ok(v1::Holder {
         id: record.id.clone(),
@@ -315,12 +322,12 @@ fn holder(scene: &Scene<'_>, caller: &Subject, record: &PrincipalRecord) -> Resu
     })
 }
 
-/// As many as one answer has room for.
-fn fitting<T: Message>(mut all: Vec<T>) -> Vec<T> {
+/// Keeps as many items as fit in one response.
+fn limit_to_response_size<T: Message>(mut items: Vec<T>) -> Vec<T> {
     let mut bytes = 0;
-    all.retain(|one| {
-        bytes += one.encoded_len();
+    items.retain(|item| {
+        bytes += item.encoded_len();
         bytes <= RESPONSE_BYTES_MAX / 2
     });
-    all
+    items
 }

@@ -15,27 +15,28 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request::Kind as Asked};
 
-/// What one member lies about on purpose. The bugs of [`Bug`] are in all members of a process.
+/// The deliberate misbehavior of one member. In contrast, the bugs of [`Bug`] affect all members of a process.
 #[derive(Clone, Default)]
 pub struct Malice {
-    /// The lies that it tells the other nodes in consensus. If there are any, it goes on although others contradict it.
+    /// The lies that the member tells other nodes in consensus. If there are any, it continues even when others
+    /// contradict it.
     pub lies: Option<malice::Lies>,
-    /// The lie that it tells clients, while the others are on.
+    /// The lie that the member tells clients while its consensus lies are enabled.
     pub serving: Option<Arc<Lying>>,
-    /// It gives others wrong parts of their fragments.
+    /// Whether the member sends wrong parts when it helps to repair fragments.
     pub spoils: bool,
-    /// It signs no heads.
+    /// Whether the member signs no heads.
     pub silent: bool,
-    /// It has a face for each other node: what it tells a contradicted one that asks for its heads.
+    /// Produces a separate answer for each contradicted node that asks for the member's heads.
     pub faces: Option<Faces>,
 }
 
-/// The answer to a node that asks for heads at these indices.
+/// A function that fakes the answer to a node that asks for heads at the given indices.
 pub type Faces = Arc<dyn Fn(u16, &[u64]) -> Option<v1::Gossip> + Send + Sync>;
 
 impl Malice {
-    /// What `SYMBOLON_SABOTAGE` names: `fork:2` names one victim, the other lies take none. An unknown name ends the
-    /// process here, before it does anything.
+    /// Returns the misbehavior that `SYMBOLON_SABOTAGE` selects. `fork:2` names one victim, and the other lies take
+    /// none. An unknown name makes the process exit here, before it does anything.
     #[must_use]
     pub fn chosen() -> Self {
         let _ = Bug::PanicAtApply.on();
@@ -53,13 +54,13 @@ impl Malice {
         }
     }
 
-    /// Whether it goes on although others contradict it.
-    pub(crate) fn is_shameless(&self) -> bool {
+    /// Returns whether the member continues even when others contradict it.
+    pub(crate) fn ignores_contradictions(&self) -> bool {
         self.lies.is_some()
     }
 
-    /// Whether it hides its heads.
-    pub(crate) fn hides(&self) -> bool {
+    /// Returns whether the member hides its heads.
+    pub(crate) fn hides_heads(&self) -> bool {
         self.silent || self.faces.is_some() && self.lies()
     }
 
@@ -67,7 +68,7 @@ impl Malice {
         self.lies.as_ref().is_none_or(malice::Lies::on)
     }
 
-    /// The transport to the other nodes, on which it may lie.
+    /// Wraps the transport to the other nodes so that the member can lie on it.
     pub(crate) fn transport(&self, honest: Arc<dyn Transport>) -> Arc<dyn Transport> {
         match &self.lies {
             Some(lies) => lies.over(honest),
@@ -75,12 +76,12 @@ impl Malice {
         }
     }
 
-    /// The false answer to a frame of its leader.
+    /// Returns a false response to a frame from the leader, if the member lies about it.
     pub(crate) fn answer(&self, frame: &Bytes) -> Option<Bytes> {
         self.lies.as_ref()?.answer(frame)
     }
 
-    /// The parts that it gives another node.
+    /// Returns the repair parts to send to another node, corrupted if `spoils` is set.
     pub(crate) fn parts(&self, mut parts: Vec<u8>) -> Vec<u8> {
         if self.spoils {
             // The last byte of the scalar changes, so that it stays canonical.
@@ -89,18 +90,18 @@ impl Malice {
         parts
     }
 
-    /// What it tells node `from`, which is contradicted at these indices.
+    /// Returns the faked answer for node `from`, which is contradicted at these indices.
     pub(crate) fn agree(&self, from: u16, contested: &[u64]) -> Option<v1::Gossip> {
         self.faces.as_ref().filter(|_| self.lies())?(from, contested)
     }
 
-    /// What it signs and sends in place of `reply` and `released`.
+    /// Returns the reply and fragment that the member signs and sends in place of `reply` and `released`.
     pub(crate) fn served(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released) {
         let Some(lying) = self.serving.as_ref().filter(|_| self.lies()) else {
             return (reply, released);
         };
-        let (reply, released, told) = lying.bend(path, reply, released);
-        if told {
+        let (reply, released, has_lied) = lying.bend(path, reply, released);
+        if has_lied {
             tracing::warn!("a lie was told");
             if let Some(lies) = &self.lies {
                 lies.count();
@@ -110,7 +111,7 @@ impl Malice {
     }
 }
 
-/// The chain value that this node signs.
+/// Returns the chain value that this node signs, altered if that bug is enabled.
 pub(crate) fn head(mut chain: Hash) -> Hash {
     if Bug::OtherHeads.on() {
         chain[0] ^= 1;
@@ -118,8 +119,8 @@ pub(crate) fn head(mut chain: Hash) -> Hash {
     chain
 }
 
-/// The false answer for a command that this node drops; `index` is the last entry that it knows.
-pub(crate) fn done_by_nobody(command: &ParsedCommand, index: u64, chain: Hash) -> Option<v1::Submitted> {
+/// Returns a false success for a command that this node drops. `index` is the last entry that it knows.
+pub(crate) fn fake_success(command: &ParsedCommand, index: u64, chain: Hash) -> Option<v1::Submitted> {
     if !Bug::DoneByNobody.on() {
         return None;
     }
@@ -140,12 +141,12 @@ pub(crate) fn done_by_nobody(command: &ParsedCommand, index: u64, chain: Hash) -
     })
 }
 
-/// Whether audit leaves are dropped instead of written.
+/// Returns whether audit leaves are dropped instead of written.
 pub(crate) fn drops_leaves() -> bool {
     Bug::Unrecorded.on()
 }
 
-/// The root that this node signs for an earlier state of its audit log.
+/// Returns the root that this node signs for an earlier state of its audit log.
 pub(crate) fn earlier_root(mut root: Hash) -> Hash {
     if Bug::ForkedAudit.on() {
         root[0] ^= 1;
@@ -153,13 +154,13 @@ pub(crate) fn earlier_root(mut root: Hash) -> Hash {
     root
 }
 
-/// Whether it hides the end of its audit log.
+/// Returns whether this node hides the end of its audit log.
 pub(crate) fn cuts_audit() -> bool {
     Bug::CutAudit.on()
 }
 
-/// How many leaves of its audit log it shows: a quarter of those that existed when it started, so that anchored ones
-/// are hidden too.
+/// Returns how many leaves of its audit log this node shows. If it hides the end, that is a quarter of those that
+/// existed when it started, so that anchored leaves are hidden too.
 pub(crate) fn shown_size(size: u64) -> u64 {
     static CUT: OnceLock<u64> = OnceLock::new();
     match cuts_audit() {
@@ -185,7 +186,8 @@ pub(crate) async fn harass(member: Arc<Member>) {
     }
 }
 
-/// Signed statements about marks that do not exist, and a clock reading, all with unsigned fields as large as fits.
+/// Builds signed statements about marks that do not exist, and a clock reading, all with unsigned fields as large as
+/// will fit.
 fn fat_statements(member: &Member) -> Vec<v1::Gossip> {
     let signer = &member.boot.signer;
     let mark = |index| {
@@ -211,13 +213,13 @@ fn fat_statements(member: &Member) -> Vec<v1::Gossip> {
         })
     };
     let marks = [u64::MAX, u64::MAX - 1].into_iter().filter_map(mark);
-    let mut told: Vec<v1::Gossip> = marks
+    let mut messages: Vec<v1::Gossip> = marks
         .map(|mark| v1::Gossip {
             snapshots: vec![mark],
             ..v1::Gossip::default()
         })
         .collect();
-    told.push(v1::Gossip {
+    messages.push(v1::Gossip {
         tick: Some(v1::Tick {
             node: member.node.into(),
             boot_counter: u64::MAX,
@@ -227,10 +229,10 @@ fn fat_statements(member: &Member) -> Vec<v1::Gossip> {
         }),
         ..v1::Gossip::default()
     });
-    told
+    messages
 }
 
-/// Called before an entry of this kind is applied.
+/// Panics before a command is applied, if that bug is enabled.
 #[expect(clippy::panic, reason = "that is what it is for")]
 pub(crate) fn apply(kind: u16) {
     if Bug::PanicAtApply.on() && kind == Kind::Command.number() {

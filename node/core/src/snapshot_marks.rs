@@ -1,4 +1,5 @@
-//! Snapshot marks: when the leader sets one, and what every node does with it. The log is purged behind marks.
+//! Snapshot marks: when the leader sets one, and how every node handles it. The log is purged behind marks. To
+//! *describe* a mark is to compute the state root at its index.
 
 use crate::evidence::claim;
 use crate::gossip::broadcast;
@@ -15,25 +16,25 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::v1;
 
 /// How often marks are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// While a mark is being described, the next one is due only after this many times the usual entries or bytes.
-const DESCRIBING_PATIENCE: u64 = 8;
+const SLOWDOWN_WHILE_DESCRIBING: u64 = 8;
 /// Shortest pause between extra marks. The leader sets one if a member needs a snapshot and too few other nodes vouch
 /// for the last mark; they can all sign the new one. Every node reads all records for a mark, hence the pause.
-const WANTED_EVERY: Duration = Duration::from_secs(300);
+const EXTRA_MARK_INTERVAL_MIN: Duration = Duration::from_secs(300);
 /// Nodes that describe a mark more slowly than the leader get this long before an extra mark, which they would skip
 /// otherwise.
-const DESCRIBED_WITHIN: Duration = Duration::from_secs(10);
+const DESCRIBE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// When a leader sets the next mark.
-struct MarkPace {
-    /// A mark is due this many entries after the last one,
+/// The state from which a leader decides when to set the next mark.
+struct MarkSchedule {
+    /// The number of entries after the last mark at which the next one is due.
     entries: u64,
-    /// or once the log has grown by this many bytes.
+    /// The growth of the log, in bytes, at which the next mark is due.
     bytes: u64,
     /// Index of the last mark that this node set, or described after another node had set it.
     last: u64,
-    /// How many bytes the log had grown by until then.
+    /// The total growth of the log, in bytes, at the last mark.
     grown: u64,
     /// The newest mark that this node has described, and when it did.
     described: (u64, Instant),
@@ -41,39 +42,39 @@ struct MarkPace {
     wanted: Option<Instant>,
 }
 
-impl MarkPace {
+impl MarkSchedule {
     /// Notes that the mark at `index` was set or described.
-    fn follow(&mut self, index: u64, grown: u64) {
+    fn record_mark(&mut self, index: u64, grown: u64) {
         if index > self.last {
             (self.last, self.grown) = (index, grown);
         }
     }
 
     /// Notes that this node has described the state at `index`.
-    fn describe(&mut self, index: u64, now: Instant) {
+    fn record_described(&mut self, index: u64, now: Instant) {
         if index > self.described.0 {
             self.described = (index, now);
         }
     }
 
-    /// Whether an extra mark may be set now; if so, notes the time.
-    fn grant(&mut self, describing: bool, now: Instant) -> bool {
+    /// Returns whether an extra mark may be set now, and if so records the time.
+    fn allow_extra_mark(&mut self, describing: bool, now: Instant) -> bool {
         let since = |at: Instant| now.saturating_duration_since(at);
-        let may = !describing
-            && since(self.described.1) >= DESCRIBED_WITHIN
-            && self.wanted.is_none_or(|at| since(at) >= WANTED_EVERY);
-        if may {
+        let is_allowed = !describing
+            && since(self.described.1) >= DESCRIBE_GRACE_PERIOD
+            && self.wanted.is_none_or(|at| since(at) >= EXTRA_MARK_INTERVAL_MIN);
+        if is_allowed {
             self.wanted = Some(now);
         }
-        may
+        is_allowed
     }
 
-    /// Whether the next mark is due. A node that is still describing a mark skips the next one, so the next one waits,
-    /// unless describing takes far too long.
-    fn due(&self, describing: bool, applied: u64, grown: u64) -> bool {
-        let times = if describing { DESCRIBING_PATIENCE } else { 1 };
-        applied >= self.last.saturating_add(self.entries.saturating_mul(times))
-            || grown.saturating_sub(self.grown) >= self.bytes.saturating_mul(times)
+    /// Returns whether the next mark is due. A node that is still describing a mark skips the next one, so the next one
+    /// waits, unless describing takes far too long.
+    fn is_due(&self, describing: bool, applied: u64, grown: u64) -> bool {
+        let factor = if describing { SLOWDOWN_WHILE_DESCRIBING } else { 1 };
+        applied >= self.last.saturating_add(self.entries.saturating_mul(factor))
+            || grown.saturating_sub(self.grown) >= self.bytes.saturating_mul(factor)
     }
 }
 
@@ -81,11 +82,11 @@ impl MarkPace {
 /// mark every `entries` entries or `bytes` bytes.
 pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
     let mut marks = member.consensus.marks();
-    let mut every = tokio::time::interval(LOOK_EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut interval = tokio::time::interval(CHECK_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut signed = 0;
     let mut adopted = 0;
-    let mut pace = MarkPace {
+    let mut schedule = MarkSchedule {
         entries,
         bytes,
         last: 0,
@@ -94,13 +95,13 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
         wanted: None,
     };
     loop {
-        every.tick().await;
+        interval.tick().await;
         if member.standing().refusal().is_some() {
             continue;
         }
         let newest = marks.borrow_and_update().clone();
         if let Some(meta) = &newest {
-            pace.describe(meta.index, Instant::now());
+            schedule.record_described(meta.index, Instant::now());
             if meta.index > signed && sign_mark(&member, meta) {
                 signed = meta.index;
             }
@@ -114,8 +115,8 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
                 member.set_standing(Standing::Diverged(index));
                 continue;
             }
-            let vouching = lock(&member.snapshots).evidence(&claim(meta)).signatures.len();
-            if meta.index > adopted && vouching >= usize::from(member.roster.threshold) {
+            let signature_count = lock(&member.snapshots).evidence(&claim(meta)).signatures.len();
+            if meta.index > adopted && signature_count >= usize::from(member.roster.threshold) {
                 let adopting = async {
                     vouched::keep(&member, &claim(meta)).await?;
                     member.consensus.adopt_mark().await
@@ -127,13 +128,13 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
             }
         }
         let (applied, grown) = (member.shown.load().applied, member.consensus.log_grown());
-        pace.follow(newest.map_or(0, |meta| meta.index), grown);
-        let leads = member.leads();
+        schedule.record_mark(newest.map_or(0, |meta| meta.index), grown);
+        let is_leader = member.leads();
         let describing = member.consensus.progress().describing();
         let wanted = member.mark_wanted.swap(false, Ordering::Relaxed);
-        if leads && (pace.due(describing, applied, grown) || wanted && pace.grant(describing, Instant::now())) {
+        if is_leader && (schedule.is_due(describing, applied, grown) || wanted && schedule.allow_extra_mark(describing, Instant::now())) {
             match submit::propose_here(&member, Kind::SnapshotMark.number(), Bytes::new()).await {
-                Ok(done) => pace.follow(done.index, grown),
+                Ok(done) => schedule.record_mark(done.index, grown),
                 Err(refused) => tracing::warn!(why = refused.message, "no snapshot mark was set"),
             }
         }
@@ -171,11 +172,11 @@ fn sign_mark(member: &Arc<Member>, meta: &SnapshotMeta) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{DESCRIBED_WITHIN, DESCRIBING_PATIENCE, MarkPace, WANTED_EVERY};
+    use super::{DESCRIBE_GRACE_PERIOD, SLOWDOWN_WHILE_DESCRIBING, MarkSchedule, EXTRA_MARK_INTERVAL_MIN};
     use std::time::{Duration, Instant};
 
-    fn behind(last: u64, grown: u64) -> MarkPace {
-        MarkPace {
+    fn behind(last: u64, grown: u64) -> MarkSchedule {
+        MarkSchedule {
             entries: 100,
             bytes: 1000,
             last,
@@ -187,65 +188,65 @@ mod tests {
 
     #[test]
     fn an_extra_mark_waits_for_the_last_one_and_is_rate_limited() {
-        let mut pace = behind(200, 5000);
-        let begun = pace.described.1;
+        let mut schedule = behind(200, 5000);
+        let begun = schedule.described.1;
         let second = Duration::from_secs(1);
         assert!(
-            !pace.grant(false, begun + DESCRIBED_WITHIN - second),
+            !schedule.allow_extra_mark(false, begun + DESCRIBE_GRACE_PERIOD - second),
             "others may still describe it"
         );
-        assert!(!pace.grant(true, begun + DESCRIBED_WITHIN), "this node does");
-        assert!(pace.grant(false, begun + DESCRIBED_WITHIN));
-        let described = begun + DESCRIBED_WITHIN + second;
-        pace.describe(300, described);
-        let again = begun + DESCRIBED_WITHIN + WANTED_EVERY;
+        assert!(!schedule.allow_extra_mark(true, begun + DESCRIBE_GRACE_PERIOD), "this node does");
+        assert!(schedule.allow_extra_mark(false, begun + DESCRIBE_GRACE_PERIOD));
+        let described = begun + DESCRIBE_GRACE_PERIOD + second;
+        schedule.record_described(300, described);
+        let again = begun + DESCRIBE_GRACE_PERIOD + EXTRA_MARK_INTERVAL_MIN;
         assert!(
-            !pace.grant(false, again - second),
+            !schedule.allow_extra_mark(false, again - second),
             "each costs every node a look at all records"
         );
-        assert!(pace.grant(false, again));
-        pace.describe(300, again + WANTED_EVERY);
+        assert!(schedule.allow_extra_mark(false, again));
+        schedule.record_described(300, again + EXTRA_MARK_INTERVAL_MIN);
         assert!(
-            pace.grant(false, again + WANTED_EVERY),
+            schedule.allow_extra_mark(false, again + EXTRA_MARK_INTERVAL_MIN),
             "known before, it is not described anew"
         );
     }
 
     #[test]
     fn a_mark_is_due_after_so_many_entries_or_so_many_bytes() {
-        let pace = behind(0, 0);
-        assert!(!pace.due(false, 99, 999));
-        assert!(pace.due(false, 100, 0));
-        assert!(pace.due(false, 0, 1000));
+        let schedule = behind(0, 0);
+        assert!(!schedule.is_due(false, 99, 999));
+        assert!(schedule.is_due(false, 100, 0));
+        assert!(schedule.is_due(false, 0, 1000));
     }
 
     #[test]
     fn no_mark_is_set_while_one_is_described_unless_that_never_ends() {
-        let pace = behind(200, 5000);
-        let late = 200 + 100 * DESCRIBING_PATIENCE;
-        assert!(!pace.due(true, 300, 6000), "it would be passed over");
-        assert!(!pace.due(true, late - 1, 5000));
-        assert!(pace.due(true, late, 5000), "else the log is never purged again");
-        assert!(pace.due(true, 200, 5000 + 1000 * DESCRIBING_PATIENCE));
-        assert!(pace.due(false, 300, 5000), "described: the next one as ever");
+        let schedule = behind(200, 5000);
+        let late = 200 + 100 * SLOWDOWN_WHILE_DESCRIBING;
+        assert!(!schedule.is_due(true, 300, 6000), "it would be passed over");
+        assert!(!schedule.is_due(true, late - 1, 5000));
+        assert!(schedule.is_due(true, late, 5000), "else the log is never purged again");
+        assert!(schedule.is_due(true, 200, 5000 + 1000 * SLOWDOWN_WHILE_DESCRIBING));
+        assert!(schedule.is_due(false, 300, 5000), "described: the next one as ever");
     }
 
     #[test]
     fn a_mark_that_another_leader_set_counts_from_its_own_place() {
-        let mut pace = behind(0, 0);
-        pace.follow(450, 7000);
-        assert!(!pace.due(false, 549, 7999), "a new leader sets none at once");
-        assert!(pace.due(false, 550, 7000));
-        assert!(pace.due(false, 450, 8000));
+        let mut schedule = behind(0, 0);
+        schedule.record_mark(450, 7000);
+        assert!(!schedule.is_due(false, 549, 7999), "a new leader sets none at once");
+        assert!(schedule.is_due(false, 550, 7000));
+        assert!(schedule.is_due(false, 450, 8000));
     }
 
     #[test]
     fn a_mark_that_was_passed_over_does_not_put_off_the_next_one() {
-        let mut pace = behind(0, 0);
-        pace.follow(200, 5000);
+        let mut schedule = behind(0, 0);
+        schedule.record_mark(200, 5000);
         // The mark before it, which was still being described when this one was set.
-        pace.follow(150, 5500);
-        assert!(!pace.due(false, 299, 5999));
-        assert!(pace.due(false, 300, 5000));
+        schedule.record_mark(150, 5500);
+        assert!(!schedule.is_due(false, 299, 5999));
+        assert!(schedule.is_due(false, 300, 5000));
     }
 }

@@ -1,19 +1,19 @@
-//! From what a process passes in to a member that takes part.
+//! Startup of a member: builds it from the parts that the process passes in, and joins it to the cluster.
 
 use crate::after_boot;
 use crate::anchor::Anchor;
 use crate::archive::{self, Archive, ArchiveError};
 use crate::audit::{AuditMode, NodeAudit};
-use crate::copies::Copies;
+use crate::copies::DuplicateProcesses;
 use crate::cosign::{self, AuditWitnessState};
 use crate::evidence::{Boots, Guard};
 use crate::fences::Fences;
-use crate::fragments::{self, Dealt, News};
+use crate::fragments::{self, Dealt, FragmentEvent};
 use crate::full_disk;
 use crate::gossip;
 use crate::holdings::{self, Holdings};
 use crate::host::Host;
-use crate::issuer_keys::{self, Fetching, Platforms};
+use crate::issuer_keys::{self, IssuerKeyFetcher, Platforms};
 
 use crate::clock_readings;
 use crate::feature_level;
@@ -23,7 +23,7 @@ use crate::message_memory::Intake;
 use crate::old_clients::OldClients;
 use crate::operator_actions::{self, Deeds};
 use crate::own_log;
-use crate::peers::{Peers, RaftTransport, Silent, number};
+use crate::peers::{Peers, RaftTransport, SilenceFlag, number};
 use crate::rate_limits;
 use crate::release::{self, Releases};
 use crate::snapshot_marks;
@@ -55,42 +55,42 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Local record: how often this node has booted.
-const BOOTS: &[u8] = &[0x02];
-/// How often a member looks whether its store has failed and its log has moved.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The key of the local record that counts this node's boots.
+const BOOT_COUNTER_KEY: &[u8] = &[0x02];
+/// How often a member checks whether its store has failed and whether its log has advanced.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why a member does not start, or takes part no more.
+/// The reason why a member fails to start, or stops taking part in the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Consensus panicked.
     #[error("agreement ended by a panic; the log says where. The node must be started again")]
     Ended,
-    /// The roster.
+    /// The roster is invalid.
     #[error(transparent)]
     Roster(#[from] RosterError),
     /// No values can be shared among the nodes of the roster.
     #[error(transparent)]
     Sharing(#[from] BadSharing),
-    /// The store.
+    /// The store failed.
     #[error("the store does not open: {0}")]
     Store(#[from] StoreFault),
-    /// The state in it.
+    /// The state in the store cannot be read.
     #[error("the state cannot be read: {0}")]
     State(#[from] symbolon_state::Fault),
-    /// The audit log in it.
+    /// The audit log cannot be opened.
     #[error("the audit log does not open: {0}")]
     Audit(#[from] AuditFault),
-    /// The folder of old audit entries.
+    /// The archive directory for old audit entries cannot be opened.
     #[error("archive.folder: {0}")]
     Archive(#[from] ArchiveError),
-    /// What this node remembers of the others' audit logs.
+    /// The stored checkpoints of the other nodes' audit logs cannot be read.
     #[error("what this node cosigned cannot be read: {0}")]
     Cosigned(#[from] symbolon_crypto::checkpoint::BadCheckpoint),
-    /// Consensus.
+    /// Consensus failed to start.
     #[error("agreement does not start: {0}")]
     Consensus(#[from] symbolon_consensus::StartError),
-    /// Its place in consensus.
+    /// The node could not be admitted to consensus.
     #[error("this node is not admitted: {0}")]
     Admit(#[from] AdmitError),
     /// Another boot of this node has replaced this one.
@@ -99,31 +99,31 @@ pub enum StartError {
          from there; if a second process runs with its keys, end that one first"
     )]
     Superseded {
-        /// Its counter.
+        /// The counter of the newer boot.
         counter: u64,
     },
-    /// t nodes refuse this boot, because an earlier one answers.
+    /// t nodes reject this boot, because an earlier boot of this node still answers them.
     #[error(
         "another process with this node's keys takes part already: {told}. If this machine is a copy, delete its data and token; if \
          it is to replace the other one, stop that first"
     )]
     Copy {
-        /// What one of them says.
+        /// The message from one of those nodes.
         told: String,
     },
-    /// Other nodes are in force, and this member starts anew among them.
+    /// A new roster has taken effect, and this member must restart under it.
     #[error("other nodes are in force")]
     Succeeded,
-    /// A later roster lacks this node.
+    /// A later roster does not contain this node.
     #[error("operators have replaced this node: disable its service, and destroy its disk and its HSM token")]
     Replaced,
-    /// The token does not sign.
+    /// The HSM token failed to sign the boot statement.
     #[error("the token does not sign the statement of this boot")]
     Sign,
-    /// The machine gives no randomness.
+    /// The operating system provides no randomness.
     #[error("the operating system gives no randomness: {0}")]
     Randomness(String),
-    /// The first start of a cluster.
+    /// The cluster could not be initialized at its first start.
     #[error("the cluster cannot be initialised: {0}")]
     Initialize(#[from] InitializeError),
 }
@@ -131,87 +131,87 @@ pub enum StartError {
 /// Wraps the state machine, to observe what it applies.
 pub type Observe = Box<dyn FnOnce(NodeMachine) -> Box<dyn StateMachine> + Send>;
 
-/// What a member is made of.
+/// The components and settings from which a member is built.
 pub struct Parts {
     /// The rosters that the cluster began with.
     pub begun: Arc<Rosters>,
-    /// All rosters that this node knows of ([`crate::succession::known_rosters`]). The newest one is in force.
+    /// All rosters that this node knows of ([`crate::succession::known_rosters`]). The newest is the current one.
     pub rosters: Arc<Rosters>,
-    /// Signs with the token.
+    /// Signs with the node's identity key, which is in the HSM token.
     pub identity: Arc<dyn Sign + Send + Sync>,
-    /// What the earlier member of this boot left, if there was one.
+    /// The state handed over by the earlier member of this boot, if there was one.
     pub legacy: Option<Legacy>,
-    /// The machine that it runs on.
+    /// The clocks and randomness of the machine.
     pub host: Arc<dyn Host>,
-    /// Signature checks and encryption.
+    /// The cryptographic provider for signature checks and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
     /// The opened store.
     pub store: Arc<Store>,
-    /// Opens this node's fragments.
+    /// Decrypts this node's fragments.
     pub holder: Holder,
-    /// This boot.
+    /// The keys and the statement of this boot.
     pub boot: Boot,
-    /// Which boots of the other nodes it accepts messages from.
+    /// The newest known boot of each other node. Messages from older boots are rejected.
     pub fences: Arc<Fences>,
-    /// The other nodes.
+    /// The connections to the other nodes.
     pub peers: Arc<dyn Peers>,
-    /// Timeouts of consensus, and how much of the log stays.
+    /// The consensus settings: timeouts, and how much of the log is retained.
     pub consensus: Settings,
-    /// The leader marks a snapshot every so many entries,
+    /// The number of entries after which the leader sets a snapshot mark.
     pub snapshot_entries: u64,
-    /// or so many bytes.
+    /// The growth of the log, in bytes, after which the leader sets a snapshot mark.
     pub snapshot_bytes: u64,
-    /// When a release may be sent.
+    /// The durability that an audit record must reach before a fragment is released.
     pub audit: AuditMode,
-    /// Where old audit entries go.
+    /// The archive for old audit entries, if one is configured.
     pub archive: Option<Archive>,
-    /// Where operators' actions are reported, and where the audit log takes them from.
+    /// Both ends of the queue that carries operators' actions to the audit log.
     pub deeds: (mpsc::UnboundedSender<v1::AuditLeaf>, Deeds),
-    /// Describes the token.
+    /// A description of the HSM token, for status.
     pub token: String,
-    /// Fetches the keys of platforms.
+    /// Fetches the keys of OIDC issuers.
     pub platforms: Arc<dyn Platforms>,
-    /// What opens this node.
+    /// Access to the operators' keys that unseal this node.
     pub unseal: Arc<dyn UnsealKeys>,
-    /// When its data was restored from a backup, ms since 1970; 0: never.
+    /// When the node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub restored_ms: u64,
-    /// Where others reach this node, as its configuration says.
+    /// The address at which others reach this node, according to its configuration.
     pub address: String,
     /// Observes the state machine.
     pub observe: Observe,
-    /// What it lies about.
+    /// The misbehavior that this node simulates in tests.
     #[cfg(feature = "sabotage")]
     pub malice: crate::sabotage::Malice,
 }
 
-/// Counts this boot of `node`, durably, before anything is signed with its keys. The new count is also above the one in
-/// the log: a restored disk may have forgotten boots.
+/// Durably increments the boot counter of `node` and returns it. This must happen before anything is signed with the
+/// boot's keys. The new counter is also above the one in the log, because a restored disk may have forgotten boots.
 ///
 /// # Errors
 /// [`StartError::Store`] or [`StartError::State`].
 pub async fn count_boot(store: &Store, node: u16) -> Result<u64, StartError> {
     let local = store.local();
     let counted = local
-        .get(BOOTS)?
+        .get(BOOT_COUNTER_KEY)?
         .and_then(|bytes| bytes.as_ref().try_into().ok())
         .map_or(0, u64::from_be_bytes);
     let logged = query::newest_boot(&ViewAdapter::new(&store.reader()), node)?;
     let logged = logged.map_or(0, |statement| statement.boot_counter);
     let counter = counted.max(logged) + 1;
-    remember_boots(&local, counter).await?;
+    store_boot_counter(&local, counter).await?;
     Ok(counter)
 }
 
-/// Remembers how often this node has booted.
-pub(crate) async fn remember_boots(local: &Local, counter: u64) -> Result<(), StoreFault> {
+/// Durably stores this node's boot counter.
+pub(crate) async fn store_boot_counter(local: &Local, counter: u64) -> Result<(), StoreFault> {
     let counter = Bytes::copy_from_slice(&counter.to_be_bytes());
     local
-        .write_from_reserve(vec![LocalOp::Put(BOOTS.to_vec(), counter)], Durability::Synced)
+        .write_from_reserve(vec![LocalOp::Put(BOOT_COUNTER_KEY.to_vec(), counter)], Durability::Synced)
         .await
 }
 
 impl Member {
-    /// Starts a member: from now on it answers. [`Self::take_part`] has it join the cluster.
+    /// Starts a member, which answers requests from now on. Call [`Self::take_part`] to make it join the cluster.
     ///
     /// # Errors
     /// [`StartError`].
@@ -233,7 +233,7 @@ impl Member {
             snapshot_bytes,
             audit,
             archive,
-            deeds: (deeds, done),
+            deeds: (deeds, audit_queue),
             token,
             platforms,
             unseal,
@@ -246,18 +246,18 @@ impl Member {
         let epochs = Arc::new(Epochs::of(&rosters)?);
         let roster = Arc::clone(&epochs.newest().roster);
         let node = boot.signer.node;
-        let (shown, boots_seen, silent) = (nothing_shown(), Arc::new(Boots::default()), Silent::default());
+        let (shown, boots_seen, silent) = (nothing_shown(), Arc::new(Boots::default()), SilenceFlag::default());
         let (snapshots, mark_wanted) = (Arc::new(Mutex::default()), Arc::default());
         let heads = Arc::new(Mutex::new(Heads::new(node, roster.threshold)));
-        let (effects, happened) = mpsc::unbounded_channel();
+        let (effects, effect_receiver) = mpsc::unbounded_channel();
         let checks: Arc<dyn Provider> = Arc::clone(&provider) as _;
         let begun = Arc::new(Epochs::of(&begun)?);
         let machine = NodeMachine::new(begun, Arc::clone(&checks), Arc::clone(&shown), effects);
-        let mut machine = machine.recording(deeds, Arc::clone(&host));
+        let mut machine = machine.with_audit_sender(deeds, Arc::clone(&host));
         let (mut bars, mut reading_sequence) = (None, 0);
         if let Some(legacy) = legacy {
             (bars, reading_sequence) = (legacy.bars, legacy.reading_sequence);
-            machine = machine.continuing(legacy.changes);
+            machine = machine.with_changes(legacy.changes);
         }
         let changes = machine.changes();
         vouched::load(&store, (&roster, checks.as_ref()), &boots_seen, &snapshots)?;
@@ -295,8 +295,8 @@ impl Member {
         };
         let tasks = Tasks::default();
         let audit = Arc::new(NodeAudit::new(store.audit()?, audit, archive, tasks.clone()));
-        let following = AuditWitnessState::open(&store, &roster, &audit)?;
-        let (releases, decided) = Releases::new();
+        let audit_witness = AuditWitnessState::open(&store, &roster, &audit)?;
+        let (releases, decision_queue) = Releases::new();
         let masks = Secret::try_fill(|seed: &mut [u8; 32]| host.random(seed));
         let masks = MaskSeed::new(masks.map_err(StartError::Randomness)?);
         let member = Arc::new(Self {
@@ -310,13 +310,13 @@ impl Member {
             boot,
             local: store.local(),
             audit,
-            following,
+            audit_witness,
             store,
             consensus,
             intake: Intake::new(&roster),
             fences,
             peers,
-            copies: Copies::default(),
+            copies: DuplicateProcesses::default(),
             unseal,
             restored_ms,
             address,
@@ -328,7 +328,7 @@ impl Member {
             changes,
             watchers: Arc::default(),
             rights: Default::default(),
-            fetching: Fetching::new(platforms),
+            key_fetcher: IssuerKeyFetcher::new(platforms),
             old_clients: OldClients::default(),
             holder: ArcSwapOption::from_pointee(holder),
             standing: watch::Sender::new(Standing::Booting("opening its store".to_owned())),
@@ -352,28 +352,28 @@ impl Member {
             #[cfg(feature = "sabotage")]
             malice,
         });
-        member.work(happened, decided, done, (snapshot_entries, snapshot_bytes));
+        member.spawn_tasks(effect_receiver, decision_queue, audit_queue, (snapshot_entries, snapshot_bytes));
         Ok(member)
     }
 
-    /// Starts everything that a member does in the background.
-    fn work(
+    /// Spawns all of the member's background tasks.
+    fn spawn_tasks(
         self: &Arc<Self>,
-        happened: mpsc::UnboundedReceiver<Effect>,
-        decided: release::Queue,
-        done: Deeds,
+        effect_receiver: mpsc::UnboundedReceiver<Effect>,
+        decision_queue: release::Queue,
+        audit_queue: Deeds,
         (snapshot_entries, snapshot_bytes): (u64, u64),
     ) {
         let (member, tasks) = (|| Arc::clone(self), &self.tasks);
-        let (news, heard) = mpsc::unbounded_channel();
-        tasks.spawn(follow(member(), happened, news.clone()));
-        tasks.spawn(fragments::work(member(), heard));
-        tasks.spawn(holdings::compare(member(), news));
-        tasks.spawn(release::work(member(), decided));
+        let (fragment_events, event_receiver) = mpsc::unbounded_channel();
+        tasks.spawn(handle_effects(member(), effect_receiver, fragment_events.clone()));
+        tasks.spawn(fragments::work(member(), event_receiver));
+        tasks.spawn(holdings::compare(member(), fragment_events));
+        tasks.spawn(release::work(member(), decision_queue));
         tasks.spawn(full_disk::watch(member()));
-        tasks.spawn(operator_actions::work(member(), done));
+        tasks.spawn(operator_actions::work(member(), audit_queue));
         for node in self.roster.indices() {
-            self.keep_logged_boot(node);
+            self.cache_logged_boot(node);
         }
         tasks.spawn(gossip::heads(member()));
         tasks.spawn(clock_readings::work(member()));
@@ -385,14 +385,14 @@ impl Member {
         tasks.spawn(issuer_keys::work(member()));
         tasks.spawn(unseal_keys::work(member()));
         tasks.spawn(own_log::check(member()));
-        tasks.spawn(look(member()));
+        tasks.spawn(monitor_health(member()));
     }
 
-    /// Joins consensus once the other nodes have reported how far the log has got, and gets this boot's keys into the log.
-    /// `replaced_by` brings statements with which other nodes refuse this boot.
+    /// Joins consensus once the other nodes have reported their log positions, and gets this boot's keys into the log.
+    /// `replaced_by` delivers the boot statements with which other nodes reject this boot.
     ///
     /// # Errors
-    /// Why it takes part no more. Returns on an error only.
+    /// Returns only with an error, which says why the member no longer takes part.
     pub async fn take_part(
         self: &Arc<Self>,
         replaced_by: mpsc::UnboundedReceiver<v1::BootKeys>,
@@ -400,13 +400,13 @@ impl Member {
         tokio::select! {
             biased;
             () = ended(self) => Err(StartError::Ended),
-            why = succession::watch(self) => Err(why),
-            refused = join(self) => refused,
-            refused = after_boot::watch(self, replaced_by) => refused,
+            reason = succession::watch(self) => Err(reason),
+            result = join(self) => result,
+            result = after_boot::watch(self, replaced_by) => result,
         }
     }
 
-    /// Leaves consensus and ends everything that it does in the background.
+    /// Leaves consensus and stops all background tasks.
     pub async fn stop(&self) {
         self.consensus.shutdown().await;
         self.tasks.end().await;
@@ -440,12 +440,12 @@ async fn ended(member: &Member) {
     }
 }
 
-/// Notices a store that failed, and when the log moves.
-async fn look(member: Arc<Member>) {
-    let mut every = tokio::time::interval(LOOK_EVERY);
+/// Periodically checks whether the store has failed, and records when the log advances.
+async fn monitor_health(member: Arc<Member>) {
+    let mut interval = tokio::time::interval(HEALTH_CHECK_INTERVAL);
     let mut applied = 0;
     loop {
-        every.tick().await;
+        interval.tick().await;
         if std::mem::replace(&mut applied, member.shown.load().applied) != applied {
             member.moved_ms.store(member.host.boot_ms(), Ordering::Relaxed);
         }
@@ -455,28 +455,28 @@ async fn look(member: Arc<Member>) {
     }
 }
 
-/// Ends all connections to nodes that operators declared lost.
-async fn leave_lost(member: &Member) {
+/// Closes all connections to nodes that operators declared lost.
+async fn disconnect_lost_nodes(member: &Member) {
     for node in member.shown.load_full().lost.iter() {
         member.peers.exclude(*node).await;
     }
 }
 
 /// Starts the work that applied entries call for.
-async fn follow(member: Arc<Member>, mut happened: mpsc::UnboundedReceiver<Effect>, news: mpsc::UnboundedSender<News>) {
-    leave_lost(&member).await;
+async fn handle_effects(member: Arc<Member>, mut effect_receiver: mpsc::UnboundedReceiver<Effect>, fragment_events: mpsc::UnboundedSender<FragmentEvent>) {
+    disconnect_lost_nodes(&member).await;
     let mut restarts = member.changes.restarts();
     loop {
         let effect = tokio::select! {
             biased;
-            effect = happened.recv() => effect,
+            effect = effect_receiver.recv() => effect,
             // A snapshot may hold newer boots and lost nodes, but has no effects that report them.
             changed = restarts.changed() => match changed {
                 Ok(()) => {
-                    // Another state: some of its versions may lack this node's fragment.
-                    member.holdings.look_again();
-                    after_boot::give_way(&member);
-                    leave_lost(&member).await;
+                    // The state was replaced, and this node may lack fragments of some of its versions.
+                    member.holdings.request_recount();
+                    after_boot::retire_if_superseded(&member);
+                    disconnect_lost_nodes(&member).await;
                     continue;
                 }
                 Err(_) => None,
@@ -486,7 +486,7 @@ async fn follow(member: Arc<Member>, mut happened: mpsc::UnboundedReceiver<Effec
         match effect {
             Effect::Dealt { index, secret, version } => {
                 // The receiver lives as long as the node.
-                let _ = news.send(News::Dealt(Dealt { index, secret, version }));
+                let _ = fragment_events.send(FragmentEvent::Dealt(Dealt { index, secret, version }));
             }
             Effect::Operators => tracing::info!("other operators are in force"),
             Effect::Confirmed => member.confirmed.notify_waiters(),
@@ -496,30 +496,30 @@ async fn follow(member: Arc<Member>, mut happened: mpsc::UnboundedReceiver<Effec
             Effect::Complained { version, .. } => {
                 tracing::warn!(version, "a dealing was complained about");
                 // If the fragment is this node's, the others can give it the right one.
-                member.holdings.look_again();
+                member.holdings.request_recount();
             }
             Effect::FeatureLevel { level } => tracing::info!(level, "the feature level rose"),
             Effect::Booted { node, counter } => {
                 tracing::info!(node, counter, "a node booted");
-                member.keep_logged_boot(node);
+                member.cache_logged_boot(node);
                 // That node may have been the last whose build did not know the next level.
                 if member.leads() {
                     feature_level::raise(&member).await;
                 }
                 if node == member.node {
-                    after_boot::give_way(&member);
+                    after_boot::retire_if_superseded(&member);
                 }
             }
             Effect::Destroyed { secret, version } => {
-                let _ = news.send(News::Destroyed { secret, version });
+                let _ = fragment_events.send(FragmentEvent::Destroyed { secret, version });
                 // No node confirms this version any more: wakes the clients that wait for that.
                 member.confirmed.notify_waiters();
             }
             Effect::Lost { node } => {
                 tracing::warn!(node, "operators declared a node lost");
-                leave_lost(&member).await;
+                disconnect_lost_nodes(&member).await;
             }
-            Effect::Policies | Effect::Principals | Effect::Issuers => member.rights.have_changed(),
+            Effect::Policies | Effect::Principals | Effect::Issuers => member.rights.notify_changed(),
             Effect::Settled { holder, what, refused } => {
                 crate::lock(&member.rights.attempts).settle(&holder, &what, refused)
             }

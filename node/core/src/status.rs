@@ -1,4 +1,4 @@
-//! What a node reports of itself.
+//! The status that a node reports about itself.
 
 use crate::cosign;
 use crate::machine::ViewAdapter;
@@ -9,17 +9,17 @@ use symbolon_consensus::{Storage, StoreFault, Taking};
 use symbolon_state::{Clock, levels};
 use symbolon_wire::{tls, v1};
 
-/// This node's status.
+/// Returns this node's status.
 pub fn status(member: &Member) -> v1::StatusReply {
     let shown = member.shown.load();
     let raft = member.consensus.status();
     let standing = member.standing();
-    let (state, reason) = match impaired(member, &standing) {
+    let (state, reason) = match degraded_reason(member, &standing) {
         _ if member.is_removed() => (
             "removed",
             "operators have replaced this node, or declared it lost".to_owned(),
         ),
-        Some(why) => ("degraded", why),
+        Some(cause) => ("degraded", cause),
         None => (standing.word(), standing.reason()),
     };
     let chain = member.consensus.chain_at(shown.applied).ok().flatten();
@@ -56,13 +56,13 @@ pub fn status(member: &Member) -> v1::StatusReply {
             .map(|mark| Bytes::copy_from_slice(&mark.state_root))
             .unwrap_or_default(),
         syncs: member.store.syncs(),
-        audit_cosigned: member.following.cosigned(),
+        audit_cosigned: member.audit_witness.cosigned(),
         audit_anchored: cosign::anchored(member, member.node)
             .ok()
             .flatten()
             .map_or(0, |anchor| anchor.head.size),
-        audit_fault: member.following.trouble().unwrap_or_default(),
-        audit_forks: member.following.forked().into_iter().map(u32::from).collect(),
+        audit_fault: member.audit_witness.problem().unwrap_or_default(),
+        audit_forks: member.audit_witness.forked().into_iter().map(u32::from).collect(),
         fragments,
         fragments_missing,
         fragments_unproven,
@@ -88,15 +88,15 @@ pub fn status(member: &Member) -> v1::StatusReply {
         unsigned: successor
             .map(|next| next.unsigned().into_iter().map(u32::from).collect())
             .unwrap_or_default(),
-        platform_faults: member.fetching.faults(),
+        platform_faults: member.key_fetcher.faults(),
     }
 }
 
-/// What keeps a node from its work although it runs, and what to do.
-fn impaired(member: &Member, standing: &Standing) -> Option<String> {
+/// Describes the problem that keeps a running node from working, and how to fix it. Returns `None` if there is none.
+fn degraded_reason(member: &Member, standing: &Standing) -> Option<String> {
     let taking = match standing {
         Standing::Serving => Taking::New,
-        // It cannot take the entries that it has to catch up with.
+        // A booting node is degraded if it cannot store the entries that it has to catch up with.
         Standing::Booting(_) => Taking::Replicated,
         _ => return None,
     };
@@ -120,17 +120,17 @@ fn impaired(member: &Member, standing: &Standing) -> Option<String> {
     Some(format!("its clock {far}: set it (NTP)"))
 }
 
-/// The last clock readings that the state has counted; none before the first entry.
+/// Returns the last clock readings that the state has counted. There are none before the first entry.
 fn readings(member: &Member) -> Vec<v1::ClockReading> {
     let reader = member.store.reader();
     let clock = Clock::read(&ViewAdapter::new(&reader));
     let readings = clock.map(|clock| clock.readings().to_vec()).unwrap_or_default();
-    let told = |last: symbolon_state::records::Reading| v1::ClockReading {
+    let to_message = |last: symbolon_state::records::Reading| v1::ClockReading {
         node: last.node,
         boot_counter: last.boot_counter,
         sequence: last.sequence,
     };
-    readings.into_iter().map(told).collect()
+    readings.into_iter().map(to_message).collect()
 }
 
 fn moved((node, address): (u16, std::net::SocketAddr)) -> v1::NodeAddress {

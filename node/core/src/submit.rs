@@ -1,4 +1,4 @@
-//! Proposals: this node's own, and clients' commands. A node that does not lead forwards them to the leader.
+//! Proposals of log entries, both this node's own and clients' commands. A follower forwards them to the leader.
 
 use crate::machine::ViewAdapter;
 use crate::member::{Member, count, error, lock, unknown_key};
@@ -25,22 +25,23 @@ const _: () = assert!(COMMAND_BYTES_MAX <= symbolon_consensus::limits::PAYLOAD_B
 // A frame of consensus travels inside a message between nodes.
 const _: () = assert!(symbolon_consensus::limits::FRAME_BYTES_MAX + 1024 < PEER_FRAME_BYTES_MAX);
 
-/// How long a proposal may take, the way to the leader included.
+/// How long a proposal may take, including forwarding to the leader.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a write waits for confirmations at levels `verified` and `full`.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts to find the leader before giving up; elections take about a second.
 const LEADER_ATTEMPTS: u32 = 15;
+/// The pause between two attempts to find the leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
 /// Proposes an entry, here or at the leader.
 pub(crate) async fn propose(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<v1::Submitted, v1::Error> {
-    let (_, submitted) = led(member, kind, payload).await?;
+    let (_, submitted) = propose_via_leader(member, kind, payload).await?;
     Ok(submitted)
 }
 
-/// The same; also returns the node that answered.
-async fn led(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<(u16, v1::Submitted), v1::Error> {
+/// Proposes an entry like [`propose`], and also returns the node that answered.
+async fn propose_via_leader(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<(u16, v1::Submitted), v1::Error> {
     for _ in 0..LEADER_ATTEMPTS {
         let leader = member.leader();
         match leader {
@@ -53,16 +54,16 @@ async fn led(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<(u16, v
                     kind: kind.number().into(),
                     payload: payload.clone(),
                 };
-                let asked = member
+                let request = member
                     .peers
                     .ask(leader, peer_request::Kind::Propose(propose), PROPOSE_TIMEOUT);
-                let answered = tokio::select! {
+                let response = tokio::select! {
                     biased;
-                    answered = asked => answered,
+                    response = request => response,
                     // A killed leader never answers. Resending is safe: a command's nonce counts once.
                     () = member.consensus.leader_left(member.seat(leader)), if kind == Kind::Command => continue,
                 };
-                match answered {
+                match response {
                     Ok(peer_response::Result::Submitted(submitted)) => return Ok((leader, submitted)),
                     // It is no longer the leader: look again.
                     Ok(peer_response::Result::Error(refused)) if refused.code == Code::NoQuorum as u32 => {}
@@ -82,6 +83,7 @@ async fn led(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<(u16, v
     ))
 }
 
+/// Returns the error for a command that may or may not have been committed.
 pub(crate) fn unknown() -> v1::Error {
     error(
         Code::OutcomeUnknown,
@@ -90,8 +92,8 @@ pub(crate) fn unknown() -> v1::Error {
     )
 }
 
-/// Refuses what needs a higher feature level than the one in force.
-pub(crate) fn higher_level(member: &Member, needed: u32) -> Result<(), v1::Error> {
+/// Fails if the current feature level is below `needed`.
+pub(crate) fn require_feature_level(member: &Member, needed: u32) -> Result<(), v1::Error> {
     let level = member.shown.load().feature_level;
     if needed <= level {
         return Ok(());
@@ -106,7 +108,7 @@ pub(crate) fn higher_level(member: &Member, needed: u32) -> Result<(), v1::Error
 }
 
 /// Proposes an entry that another node has forwarded, if its kind may be forwarded.
-pub(crate) async fn propose_for(member: &Arc<Member>, propose: v1::Propose) -> Result<v1::Submitted, v1::Error> {
+pub(crate) async fn propose_forwarded(member: &Arc<Member>, propose: v1::Propose) -> Result<v1::Submitted, v1::Error> {
     let kind = u16::try_from(propose.kind).unwrap_or(u16::MAX);
     if !Kind::from_number(kind).is_some_and(Kind::is_handed_on) {
         let message = format!("entries of kind {kind} are not proposed for other nodes");
@@ -115,7 +117,7 @@ pub(crate) async fn propose_for(member: &Arc<Member>, propose: v1::Propose) -> R
     propose_here(member, kind, propose.payload).await
 }
 
-/// Proposes an entry at this node, which must lead.
+/// Proposes an entry at this node, which must be the leader.
 pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) -> Result<v1::Submitted, v1::Error> {
     if let Some(code) = member.standing().ended() {
         return Err(error(
@@ -125,17 +127,17 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
         ));
     }
     // Nodes of older builds could not take the entry, and the log would stop.
-    higher_level(member, levels::needed_for_size(bytes.len()))?;
+    require_feature_level(member, levels::needed_for_size(bytes.len()))?;
     if kind == Kind::Command.number() {
-        few_fields(&bytes)?;
-        if let Some(told) = unlogged::told(member, &bytes).await.map_err(crate::release::broken)? {
-            return Ok(told);
+        check_field_count(&bytes)?;
+        if let Some(answer) = unlogged::immediate_response(member, &bytes).await.map_err(crate::release::broken)? {
+            return Ok(answer);
         }
     }
     match member.consensus.propose(consensus::Payload { kind, bytes }).await {
-        Ok(done) => {
-            let outcome = v1::Outcome::decode(done.reply.clone()).map_err(|_| unknown())?;
-            Ok(submitted(&done, outcome, |index| {
+        Ok(proposed) => {
+            let outcome = v1::Outcome::decode(proposed.reply.clone()).map_err(|_| unknown())?;
+            Ok(submitted(&proposed, outcome, |index| {
                 member.consensus.chain_at(index).ok().flatten()
             }))
         }
@@ -155,15 +157,15 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
     }
 }
 
-/// The answer to a client's command. A repeated command is reported where it was first applied. If this node does not
-/// know the chain value there, because it has taken over a later snapshot, it reports the repetition's own index, which
-/// is just as true.
-fn submitted(done: &Proposed, outcome: v1::Outcome, chain_at: impl FnOnce(u64) -> Option<Hash>) -> v1::Submitted {
+/// Builds the response to a client's command. A repeated command is reported at the index where it was first applied.
+/// If this node does not know the chain value there, because it has installed a later snapshot, it reports the
+/// repetition's own index, which is equally true.
+fn submitted(proposed: &Proposed, outcome: v1::Outcome, chain_at: impl FnOnce(u64) -> Option<Hash>) -> v1::Submitted {
     let first = outcome.repeated.then(|| chain_at(outcome.index)).flatten();
-    let (index, chain) = first.map_or((done.index, done.chain), |chain| (outcome.index, chain));
+    let (index, chain) = first.map_or((proposed.index, proposed.chain), |chain| (outcome.index, chain));
     v1::Submitted {
         index,
-        term: done.term,
+        term: proposed.term,
         chain: Bytes::copy_from_slice(&chain),
         repeated: outcome.repeated,
         outcome: Some(outcome),
@@ -188,7 +190,7 @@ pub(crate) async fn submit(
         );
         return Err(error(Code::TooLarge, message, "write a smaller value"));
     }
-    few_fields(&encoded)?;
+    check_field_count(&encoded)?;
     let parsed = ParsedCommand::from_message(command)
         .map_err(|refused| error(Code::Malformed, refused.to_string(), "update the client"))?;
     if parsed.cluster != member.roster.cluster {
@@ -198,19 +200,19 @@ pub(crate) async fn submit(
         );
         return Err(error(Code::WrongCluster, message, "check the context: symbolon doctor"));
     }
-    lasts(member, &parsed.payload)?;
+    check_ttl_clock(member, &parsed.payload)?;
     if let Payload::LoseNode(lose) = &parsed.payload {
         // Whether a node can be declared lost depends on the other nodes' builds. A leader of an earlier build cannot say so.
-        let told = unlogged::judge(member, &encoded).map_err(crate::release::broken)?;
-        let told = told.and_then(|told| told.outcome);
-        if let Some(told) = told.filter(|told| told.code == Code::UnknownVersion as u32) {
-            return Err(error(Code::UnknownVersion, told.message, told.next));
+        let verdict = unlogged::judge(member, &encoded).map_err(crate::release::broken)?;
+        let verdict = verdict.and_then(|verdict| verdict.outcome);
+        if let Some(verdict) = verdict.filter(|verdict| verdict.code == Code::UnknownVersion as u32) {
+            return Err(error(Code::UnknownVersion, verdict.message, verdict.next));
         }
-        silent(member, lose.node).await?;
+        require_node_silent(member, lose.node).await?;
     } else {
-        higher_level(member, levels::needed(&parsed.payload, encoded.len()))?;
+        require_feature_level(member, levels::needed(&parsed.payload, encoded.len()))?;
     }
-    // Who joins is registered by that; only the key of an invitation can sign it.
+    // A joining client is not registered until this command is applied. Only the key of an invitation can sign it.
     if !matches!(parsed.payload, Payload::Join(_)) {
         known(member, client)?;
     } else if !member.strangers.take(0) {
@@ -224,13 +226,13 @@ pub(crate) async fn submit(
     if let Some(lie) = {
         let applied = member.shown.load().applied;
         let chain = member.consensus.chain_at(applied).ok().flatten().unwrap_or_default();
-        crate::sabotage::done_by_nobody(&parsed, applied, chain)
+        crate::sabotage::fake_success(&parsed, applied, chain)
     } {
         return Ok(lie);
     }
-    let (leader, mut submitted) = led(member, Kind::Command, encoded.clone()).await?;
+    let (leader, mut submitted) = propose_via_leader(member, Kind::Command, encoded.clone()).await?;
     if leader != member.node {
-        submitted = outcomes::own_word(member, &parsed.id(), &encoded, submitted).await?;
+        submitted = outcomes::verify_outcome(member, &parsed.id(), &encoded, submitted).await?;
     }
     let outcome = accepted(&submitted)?;
     let needed = match submit.level {
@@ -256,7 +258,7 @@ pub(crate) async fn submit(
     Ok(submitted)
 }
 
-/// The outcome of an entry, or the error if it was recorded without effect.
+/// Returns the outcome of an entry, or the error if the entry was recorded without effect.
 pub(crate) fn accepted(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Error> {
     let outcome = submitted.outcome.clone().unwrap_or_default();
     if outcome.code == 0 {
@@ -273,17 +275,18 @@ pub(crate) fn accepted(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Err
     })
 }
 
-/// Refuses a command with too many fields: two bytes of it can be a message of fifty in memory.
-fn few_fields(command: &[u8]) -> Result<(), v1::Error> {
+/// Rejects a command with too many fields, because two bytes on the wire can become a message of fifty bytes in memory.
+fn check_field_count(command: &[u8]) -> Result<(), v1::Error> {
     ParsedCommand::check_fields(command)
         .map_err(|refused| error(Code::Malformed, refused.to_string(), "send it in several commands"))
 }
 
-/// Refuses a lifetime while log time is not the time: it would end too late or too early.
-fn lasts(member: &Member, payload: &Payload) -> Result<(), v1::Error> {
+/// Rejects a write with a TTL while log time differs from the nodes' clocks, because it would expire too late or too
+/// early.
+fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> {
     let shown = member.shown.load();
-    let far = clock_apart(shown.log_time_ms, shown.clocks_ms);
-    match (payload, far) {
+    let skew = clock_apart(shown.log_time_ms, shown.clocks_ms);
+    match (payload, skew) {
         (Payload::Put(put), Some(_)) if put.ttl_ms > 0 => {
             let (way, next) = match shown.log_time_ms > shown.clocks_ms {
                 true => (
@@ -292,25 +295,26 @@ fn lasts(member: &Member, payload: &Payload) -> Result<(), v1::Error> {
                 ),
                 false => ("behind", "try again in a minute, or leave out --ttl"),
             };
-            let told = format!("log time is {way} the nodes' clocks, so a lifetime would be wrong");
-            Err(error(Code::ClockApart, told, next))
+            let message = format!("log time is {way} the nodes' clocks, so a lifetime would be wrong");
+            Err(error(Code::ClockApart, message, next))
         }
         _ => Ok(()),
     }
 }
 
-/// Waits until `node` shows its clock no more; refuses to declare it lost if it goes on, whatever the command says.
-async fn silent(member: &Member, node: u32) -> Result<(), v1::Error> {
+/// Waits until `node` has no recent clock reading. Fails if it keeps sending readings, because a live node must not be
+/// declared lost, whatever the command says.
+async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error> {
     let newest = || {
-        let heard = lock(&member.readings).together(member.host.boot_ms());
-        let last = heard.into_iter().find(|tick| tick.node == node);
+        let readings = lock(&member.readings).together(member.host.boot_ms());
+        let last = readings.into_iter().find(|tick| tick.node == node);
         last.map(|tick| (tick.boot_counter, tick.sequence))
     };
     let first = newest();
     while let Some(last) = newest() {
         if Some(last) != first {
-            let told = format!("node {node} takes part, and is not lost");
-            return Err(error(Code::Conflict, told, "symbolon status"));
+            let message = format!("node {node} takes part, and is not lost");
+            return Err(error(Code::Conflict, message, "symbolon status"));
         }
         tokio::time::sleep(LEADER_PAUSE).await;
     }
@@ -327,7 +331,7 @@ async fn confirmed(member: &Member, version: (SecretId, u64), index: u64, needed
     let mut found = 0;
     let waiting = async {
         loop {
-            // Made before the look, so that no confirmation is missed.
+            // Subscribe before checking, so that no confirmation is missed.
             let changed = member.confirmed.notified();
             if member.shown.load().applied >= index {
                 found = confirmations(member, version, index)?;
@@ -351,8 +355,8 @@ async fn confirmed(member: &Member, version: (SecretId, u64), index: u64, needed
 fn confirmations(member: &Member, (secret, version): (SecretId, u64), index: u64) -> Result<usize, v1::Error> {
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
-    let found = query::confirmations(&view, secret, version, member.roster.n()).map_err(crate::release::broken)?;
-    found.ok_or_else(|| {
+    let count = query::confirmations(&view, secret, version, member.roster.n()).map_err(crate::release::broken)?;
+    count.ok_or_else(|| {
         error(
             Code::NotFound,
             format!("committed at index {index}; version {version} was destroyed before enough nodes had confirmed it"),

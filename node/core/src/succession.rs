@@ -1,5 +1,5 @@
-//! Later rosters. A member signs the next one with its token, and starts anew once that is in force; its boot goes on
-//! (docs/contributing/design/boot-and-restore.md).
+//! Roster changes. A member signs the next roster with its HSM token, and restarts once that roster takes effect. The
+//! boot continues across this restart (docs/contributing/design/boot-and-restore.md).
 
 use crate::changes::Changes;
 use crate::machine::ViewAdapter;
@@ -24,45 +24,47 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1;
 
-/// Local record: steps to later rosters that other nodes have shown, which this node's state may lack.
-const TOLD: &[u8] = &[0x0d];
-/// The others learn that the last signature is committed before this node stops sending heartbeats.
-const LINGERS: Duration = Duration::from_millis(250);
-/// How often a member looks whether others have shown it a later roster.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The key of the local record with the steps to later rosters that other nodes have sent, which this node's state may
+/// lack.
+const LEARNED_ROSTERS_KEY: &[u8] = &[0x0d];
+/// The delay before a member stops for a new roster, so that the other nodes learn that the last signature is committed
+/// before the heartbeats stop.
+const HANDOVER_DELAY: Duration = Duration::from_millis(250);
+/// How often a member checks whether other nodes have sent it a later roster.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a proposal waits for clock readings of the staying nodes. A live node makes one every second.
-const LIVE_WITHIN: Duration = Duration::from_secs(4);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a member leaves to the next one of its boot.
+/// The state that a member hands over to the next member of the same boot.
 pub struct Legacy {
-    /// How far the others had got when it booted; `None` if they have not told yet.
+    /// The log position that the other nodes reported at boot, or `None` if they have not reported it yet.
     pub(crate) bars: Option<Standpoint>,
-    /// The latest changes, for watches, until this log index.
+    /// The recent changes, for watches, and the log index up to which they are complete.
     pub(crate) changes: (Arc<Changes>, u64),
-    /// The number of its last clock reading.
+    /// The sequence number of the member's last clock reading.
     pub(crate) reading_sequence: u64,
 }
 
-/// The newest rosters that a store knows of: those of its state, and those that others have shown. `begun` are those that the
-/// cluster began with.
+/// Returns all rosters that a store knows of: those in its state, and those that other nodes have sent. `initial` are the
+/// rosters that the cluster started with.
 ///
 /// # Errors
 /// [`StartError::Store`] or [`StartError::State`].
-pub fn known_rosters(store: &Store, begun: &Rosters) -> Result<Rosters, StartError> {
+pub fn known_rosters(store: &Store, initial: &Rosters) -> Result<Rosters, StartError> {
     let logged = symbolon_state::rosters::steps(&ViewAdapter::new(&store.reader()))?;
-    let told = store.local().get(TOLD)?;
-    let told = told
+    let learned = store.local().get(LEARNED_ROSTERS_KEY)?;
+    let learned = learned
         .and_then(|bytes| v1::RostersReply::decode(bytes).ok())
         .unwrap_or_default();
-    let mut rosters = begun.clone();
-    for step in logged.iter().chain(&told.steps) {
-        // One that is known already, or that not all nodes have signed, does not follow.
+    let mut rosters = initial.clone();
+    for step in logged.iter().chain(&learned.steps) {
+        // A step is skipped if it is already known, or if not all nodes have signed it.
         let _ = rosters.follow(step, &AwsLc);
     }
     Ok(rosters)
 }
 
-/// Stores steps that other nodes have shown, if they lead on from `rosters`; returns whether they do.
+/// Stores the roster steps that other nodes have sent if they extend `rosters`, and returns whether they do.
 ///
 /// # Errors
 /// [`StartError::Store`].
@@ -78,7 +80,7 @@ pub async fn learn(store: &Store, rosters: &Rosters, steps: &[v1::RosterStep]) -
         steps: later.steps().to_vec(),
         successor: None,
     };
-    let record = vec![LocalOp::Put(TOLD.to_vec(), known.encode_to_vec().into())];
+    let record = vec![LocalOp::Put(LEARNED_ROSTERS_KEY.to_vec(), known.encode_to_vec().into())];
     store.local().write_from_reserve(record, Durability::Synced).await?;
     Ok(true)
 }
@@ -90,7 +92,7 @@ pub(crate) async fn propose(
     mut step: v1::RosterStep,
 ) -> Result<v1::Submitted, v1::Error> {
     submit::known(member, client)?;
-    submit::higher_level(member, levels::SUCCESSION)?;
+    submit::require_feature_level(member, levels::SUCCESSION)?;
     if is_logged(member, &step) {
         return Ok(v1::Submitted {
             index: member.shown.load().applied,
@@ -138,7 +140,7 @@ async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::E
     let mut staying = member.roster.indices();
     staying.retain(|node| next.node(*node).is_some());
     let needed = usize::from(member.roster.threshold);
-    let deadline = tokio::time::Instant::now() + LIVE_WITHIN;
+    let deadline = tokio::time::Instant::now() + LIVENESS_TIMEOUT;
     loop {
         let mut fresh = readings()?;
         fresh.retain(|reading| !before.contains(reading));
@@ -158,33 +160,33 @@ async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::E
             let next_step = "nothing was changed; check the node number with symbolon status";
             return Err(error(Code::Conflict, message, next_step));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Logs the signature of a node that joins. Anybody may bring it, so it is checked first.
+/// Logs a joining node's signature on the next roster. Anybody may submit it, so it is verified first.
 pub(crate) async fn sign_for(member: &Arc<Member>, signed: v1::SuccessorSigned) -> Result<v1::Reported, v1::Error> {
     let next = member.shown.load().successor.clone();
     let next = next.filter(|next| next.roster.version == signed.version);
-    let (Some(next), Some(by)) = (next, &signed.signature) else {
-        let told = format!("no roster {} waits for signatures", signed.version);
-        return Err(error(Code::Conflict, told, "symbolon status"));
+    let (Some(next), Some(signature)) = (next, &signed.signature) else {
+        let message = format!("no roster {} waits for signatures", signed.version);
+        return Err(error(Code::Conflict, message, "symbolon status"));
     };
     if !member.strangers.take(0) {
-        let told = "too many sign at once";
-        return Err(error(Code::Overloaded, told, "try again after a pause"));
+        let message = "too many sign at once";
+        return Err(error(Code::Overloaded, message, "try again after a pause"));
     }
-    if !next.is_signed_by(by, member.provider.as_ref()) {
-        let told = format!("this is no signature of node {} on roster {}", by.node, signed.version);
-        return Err(error(Code::BadSignature, told, ""));
+    if !next.is_signed_by(signature, member.provider.as_ref()) {
+        let message = format!("this is no signature of node {} on roster {}", signature.node, signed.version);
+        return Err(error(Code::BadSignature, message, ""));
     }
-    if next.unsigned().iter().any(|node| u32::from(*node) == by.node) {
+    if next.unsigned().iter().any(|node| u32::from(*node) == signature.node) {
         submit::propose(member, Kind::SuccessorSigned, signed.encode_to_vec().into()).await?;
     }
     Ok(v1::Reported {})
 }
 
-/// Signs the next roster, if it names this node as it is and the node has not signed yet.
+/// Signs the next roster, if it describes this node correctly and the node has not signed yet.
 async fn sign(member: &Arc<Member>) -> Result<(), String> {
     let Some(next) = member.shown.load().successor.clone() else {
         return Ok(());
@@ -195,7 +197,7 @@ async fn sign(member: &Arc<Member>) -> Result<(), String> {
         .filter(|_| next.unsigned().contains(&member.node));
     let Some(own) = own else { return Ok(()) };
     let known = member.roster.node(member.node);
-    if !known.is_some_and(|known| is_same(known, own)) {
+    if !known.is_some_and(|known| is_same_except_address(known, own)) {
         return Err("it names other keys or another region for this node".to_owned());
     }
     if known.is_some_and(|known| known.address != own.address) && own.address != member.address {
@@ -218,30 +220,30 @@ async fn sign(member: &Arc<Member>) -> Result<(), String> {
     logged.map(drop).map_err(|refused| refused.message)
 }
 
-/// Only the address may change.
-fn is_same(known: &Node, next: &Node) -> bool {
+/// Returns whether two roster entries have the same keys and region. Only the address may change.
+fn is_same_except_address(known: &Node, next: &Node) -> bool {
     (&known.identity, &known.sealing_key, &known.region) == (&next.identity, &next.sealing_key, &next.region)
 }
 
-/// Signs each next roster, and returns once a later one than this member's is in force.
+/// Signs each next roster, and returns once a later roster than this member's has taken effect.
 pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
-    let mut every = tokio::time::interval(LOOK_EVERY);
-    let own = member.roster.version;
-    let mut told = Ok(());
+    let mut interval = tokio::time::interval(POLL_INTERVAL);
+    let own_version = member.roster.version;
+    let mut last_result = Ok(());
     loop {
-        every.tick().await;
+        interval.tick().await;
         let shown = member.shown.load_full();
-        if shown.roster_version.is_some_and(|version| version > own) {
-            tokio::time::sleep(LINGERS).await;
+        if shown.roster_version.is_some_and(|version| version > own_version) {
+            tokio::time::sleep(HANDOVER_DELAY).await;
             return StartError::Succeeded;
         }
-        let signed = sign(member).await;
-        if let Err(why) = &signed
-            && signed != told
+        let result = sign(member).await;
+        if let Err(why) = &result
+            && result != last_result
         {
             tracing::warn!(why, "this node has not signed the next roster");
         }
-        told = signed;
+        last_result = result;
         let steps = member.peers.rosters_shown();
         if steps.is_empty() {
             continue;
@@ -255,17 +257,18 @@ pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
 }
 
 impl Member {
-    /// Ends this member, for another one of the same boot under the newest roster. `begun` are those that the cluster began with.
+    /// Stops this member, and returns what the next member of the same boot needs to start under the newest roster.
+    /// `initial` are the rosters that the cluster started with.
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn hand_over(&self, begun: &Rosters) -> Result<(Rosters, Boot, Legacy), StartError> {
+    pub async fn hand_over(&self, initial: &Rosters) -> Result<(Rosters, Boot, Legacy), StartError> {
         self.stop().await;
-        let rosters = known_rosters(&self.store, begun)?;
+        let rosters = known_rosters(&self.store, initial)?;
         if rosters.newest().node(self.node).is_none() {
             return Err(StartError::Replaced);
         }
-        let boot = self.boot.under(rosters.newest(), self.identity.as_ref())?;
+        let boot = self.boot.for_roster(rosters.newest(), self.identity.as_ref())?;
         let legacy = Legacy {
             bars: self.consensus.bars(),
             changes: (Arc::clone(&self.changes), self.shown.load().applied),
@@ -276,8 +279,8 @@ impl Member {
 }
 
 impl Boot {
-    /// The same boot, with a statement for another roster.
-    fn under(&self, roster: &symbolon_wire::roster::Roster, identity: &dyn Sign) -> Result<Self, StartError> {
+    /// Returns the same boot with a statement that is signed for another roster.
+    fn for_roster(&self, roster: &symbolon_wire::roster::Roster, identity: &dyn Sign) -> Result<Self, StartError> {
         let statement = &self.statement;
         let signed = self.signer.boot(
             &roster.hash,
@@ -300,7 +303,7 @@ impl Boot {
     }
 }
 
-/// The boot that made a statement, under whichever roster it names.
+/// Verifies a boot statement against the roster that it names, and returns its node and keys.
 pub(crate) fn check_boot(
     rosters: &Rosters,
     provider: &dyn Provider,

@@ -1,4 +1,4 @@
-//! The tasks of one boot of a member. All of them end when it stops.
+//! The background tasks of a member. All of them are cancelled when it stops.
 
 use crate::member::lock;
 use std::future::Future;
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long tasks may take to end.
-const ENDS_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for cancelled tasks to finish.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tasks that end together; clones share them.
+/// A set of tasks that are cancelled together. Clones share the set.
 #[derive(Debug, Clone)]
 pub struct Tasks(Arc<Mutex<Option<JoinSet<()>>>>);
 
@@ -20,7 +20,7 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// Starts a task, unless they have been stopped.
+    /// Spawns a task, unless the set has been stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(running) = lock(&self.0).as_mut() {
             // Finished tasks take memory until they are joined.
@@ -29,19 +29,19 @@ impl Tasks {
         }
     }
 
-    /// Stops all of them where they are.
+    /// Cancels all tasks without waiting for them.
     pub fn stop(&self) {
         // Dropped outside the lock: a dropped task may start another one.
         let running = lock(&self.0).take();
         drop(running);
     }
 
-    /// Stops all of them, and waits until they have let go of what they held, such as ports.
+    /// Cancels all tasks, and waits until they have released their resources, such as ports.
     pub(crate) async fn end(&self) {
         let running = lock(&self.0).take();
         if let Some(mut running) = running {
-            // One may wait for a stalled token, and nothing depends on it any more.
-            let _ = tokio::time::timeout(ENDS_WITHIN, running.shutdown()).await;
+            // A task may be stuck on a stalled HSM token, and nothing depends on it any more.
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, running.shutdown()).await;
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Commands that would leave no record when applied: the leader answers their authors at once and logs nothing. So
-//! unauthorised and repeated commands take no room in the logs.
+//! Commands that would leave no record when applied. The leader answers their authors immediately and logs nothing, so
+//! unauthorized and repeated commands take no space in the logs.
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
@@ -7,26 +7,27 @@ use bytes::Bytes;
 use symbolon_state::{Fault, Rules, told_without_record};
 use symbolon_wire::v1;
 
-/// The answer that a command's author gets at once; `None` if the command must be logged.
-pub(crate) async fn told(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
-    let Some(told) = judge(member, payload)? else {
+/// Returns the immediate response to a command, or `None` if the command must be logged.
+pub(crate) async fn immediate_response(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
+    let Some(response) = judge(member, payload)? else {
         return Ok(None);
     };
     // An applied command stays applied. But a refusal may come from an outdated state, such as one that lacks the author.
-    if told.repeated || !member.consensus.leads().await {
-        return Ok(Some(told).filter(|told| told.repeated));
+    if response.repeated || !member.consensus.leads().await {
+        return Ok(Some(response).filter(|response| response.repeated));
     }
     judge(member, payload)
 }
 
-/// Judges a command that leaves no record by this node's own state, whichever node leads.
+/// Evaluates a command against this node's own state, even if it is not the leader. Returns the response if the command
+/// would leave no record.
 pub(crate) fn judge(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
     let shown = member.shown.load();
     let operators = shown.operators(&member.roster);
     let rules = Rules {
         roster: &member.roster,
         operators: &operators,
-        // It remembers valid signatures, since apply checks them again.
+        // The provider caches valid signatures, because apply checks them again.
         provider: member.provider.as_ref(),
         level: shown.feature_level,
         boots: &shown.boots,
@@ -38,7 +39,7 @@ pub(crate) fn judge(member: &Member, payload: &Bytes) -> Result<Option<v1::Submi
         return Ok(None);
     };
     let index = if outcome.repeated { outcome.index } else { shown.applied };
-    // No chain value: the command was applied before a snapshot that this node has taken over.
+    // There is no chain value if the command was applied before a snapshot that this node has installed.
     let chain = member.consensus.chain_at(index).ok().flatten();
     Ok(chain.map(|chain| v1::Submitted {
         index,

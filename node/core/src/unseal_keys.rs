@@ -1,5 +1,5 @@
-//! The operators' unseal keys. A node that missed new ones, because it was down, full or restored, takes them from the
-//! others (docs/specs/unseal.md, "New keys").
+//! The operators' unseal keys. A node that missed new keys, because it was down, had a full disk or was restored,
+//! fetches them from the other nodes (docs/specs/unseal.md, "New keys").
 
 use crate::member::{Member, Standing};
 use bytes::Bytes;
@@ -10,27 +10,28 @@ use std::time::Duration;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 
-/// How often a node asks the others.
-const EVERY: Duration = Duration::from_secs(10);
-/// How long one of them may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+/// How often a node asks the other nodes for newer keys.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How long another node may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What opens the node that a member runs on.
+/// Access to the operators' keys that unseal the node that a member runs on.
 pub trait UnsealKeys: Send + Sync + 'static {
-    /// The newest keys of operators, as `status` shows them; `None` if the node opens with its token alone.
+    /// Returns the newest unseal keys as `status` shows them, or `None` if the HSM token alone unseals the node.
     fn status(&self) -> Option<v1::UnsealStatus>;
 
-    /// The newest keys of operators, if there are any.
+    /// Returns the newest unseal keys, if there are any.
     fn newest(&self) -> Option<v1::UnsealKeys>;
 
-    /// Takes over keys that other nodes have; `agreed` if t of them have the same. Blocks while the token works.
+    /// Adopts keys from other nodes. `agreed` says whether t nodes have the same keys. Blocks while the HSM token
+    /// works.
     ///
     /// # Errors
-    /// Why it keeps its own.
+    /// Returns the reason why the node keeps its own keys.
     fn take_over(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error>;
 }
 
-/// For nodes that open with their tokens alone.
+/// The [`UnsealKeys`] of a node that its HSM token alone unseals.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TokenAlone;
 
@@ -48,34 +49,34 @@ impl UnsealKeys for TokenAlone {
     }
 }
 
-/// Asks the others again and again: this node may have had no room for new keys when they came.
+/// Polls the other nodes for newer keys, because this node's disk may have been full when they were issued.
 pub(crate) async fn work(member: Arc<Member>) {
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if member.standing() == Standing::Serving {
             catch_up(&member).await;
         }
     }
 }
 
-/// Takes over newer keys of the other nodes.
+/// Adopts newer unseal keys from the other nodes, if they have any.
 pub(crate) async fn catch_up(member: &Arc<Member>) {
     let Some(own) = member.unseal.status() else { return };
     let question = v1::UnsealKeysQuestion {
         generation: own.generation,
     };
-    let asked = member.peers.nodes().into_iter().map(async |node| {
+    let requests = member.peers.nodes().into_iter().map(async |node| {
         let question = peer_request::Kind::UnsealKeys(question);
-        match member.peers.ask(node, question, ANSWER).await {
+        match member.peers.ask(node, question, ANSWER_TIMEOUT).await {
             Ok(peer_response::Result::UnsealKeys(answer)) => Some(answer.keys),
             // It is down, or runs an earlier build; the next round asks it again.
             Ok(_) | Err(_) => None,
         }
     });
-    let answers: Vec<Bytes> = join_all(asked).await.into_iter().flatten().collect();
-    let have = |keys: &Bytes| answers.iter().filter(|answer| *answer == keys).count();
+    let answers: Vec<Bytes> = join_all(requests).await.into_iter().flatten().collect();
+    let count_holders = |keys: &Bytes| answers.iter().filter(|answer| *answer == keys).count();
     let offered = answers.iter().filter(|keys| !keys.is_empty());
-    let Some((keys, count)) = offered.map(|keys| (keys, have(keys))).max_by_key(|(_, count)| *count) else {
+    let Some((keys, count)) = offered.map(|keys| (keys, count_holders(keys))).max_by_key(|(_, count)| *count) else {
         return;
     };
     let Ok(keys) = v1::UnsealKeys::decode(keys.clone()) else {
@@ -84,8 +85,8 @@ pub(crate) async fn catch_up(member: &Arc<Member>) {
     let agreed = count >= usize::from(member.roster.threshold);
     let operators = member.shown.load().operators(&member.roster);
     let unseal = Arc::clone(&member.unseal);
-    let taken = tokio::task::spawn_blocking(move || unseal.take_over(&keys, &operators, agreed));
-    match taken.await {
+    let adoption = tokio::task::spawn_blocking(move || unseal.take_over(&keys, &operators, agreed));
+    match adoption.await {
         Ok(Ok(())) => tracing::warn!("took over newer unseal keys from the other nodes"),
         Ok(Err(refused)) => tracing::warn!(why = refused.message, "the other nodes have newer unseal keys"),
         // The panic has been reported.
@@ -93,7 +94,7 @@ pub(crate) async fn catch_up(member: &Arc<Member>) {
     }
 }
 
-/// Answers another node.
+/// Returns this node's unseal keys if they are newer than those of the asking node.
 pub(crate) fn answer(member: &Member, question: v1::UnsealKeysQuestion) -> v1::UnsealKeysAnswer {
     let newer = member
         .unseal

@@ -1,24 +1,28 @@
-//! How many different secrets each key has asked this node for since the full hour: `context.secrets`.
+//! Counts how many different secrets each key has requested from this node in the current clock hour. Policies see the
+//! count as `context.secrets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
-/// Paths that are remembered, of one key and of all. Beyond that each request counts, so that a count is never too low.
-const OF_ONE_MAX: usize = 16_384;
-const OF_ALL_MAX: usize = 1 << 20;
-/// Keys that are counted. Further ones get the highest count.
+/// The maximum number of paths that are remembered for one key. Beyond that each request counts, so that a count is
+/// never too low.
+const PATHS_PER_KEY_MAX: usize = 16_384;
+/// The maximum number of paths that are remembered for all keys together.
+const PATHS_MAX: usize = 1 << 20;
+/// The maximum number of keys that are counted. Further keys get the highest possible count.
 const KEYS_MAX: usize = 1 << 18;
 
+/// The number of different secrets that each client key has requested in the current hour.
 #[derive(Default)]
 pub(crate) struct Volume {
     hour: u64,
     paths: usize,
-    of: BTreeMap<Hash, (u32, BTreeSet<[u8; 16]>)>,
+    by_key: BTreeMap<Hash, (u32, BTreeSet<[u8; 16]>)>,
 }
 
 impl Volume {
-    /// The count of a key, after its request for a path.
+    /// Counts a request for `path`, if there is one, and returns the key's count.
     pub(crate) fn count(&mut self, key: &Hash, path: Option<&str>, now_ms: u64) -> u32 {
         let hour = now_ms / 3_600_000;
         if hour > self.hour {
@@ -27,16 +31,16 @@ impl Volume {
                 ..Self::default()
             };
         }
-        if self.of.len() >= KEYS_MAX && !self.of.contains_key(key) {
+        if self.by_key.len() >= KEYS_MAX && !self.by_key.contains_key(key) {
             return u32::MAX;
         }
-        let (count, seen) = self.of.entry(*key).or_default();
+        let (count, seen) = self.by_key.entry(*key).or_default();
         if let Some(path) = path
             .and_then(|path| sha256(path.as_bytes()).first_chunk().copied())
             .filter(|path| !seen.contains(path))
         {
             *count = count.saturating_add(1);
-            if seen.len() < OF_ONE_MAX && self.paths < OF_ALL_MAX {
+            if seen.len() < PATHS_PER_KEY_MAX && self.paths < PATHS_MAX {
                 seen.insert(path);
                 self.paths += 1;
             }
@@ -50,9 +54,9 @@ mod tests {
     #[test]
     fn each_secret_counts_once_for_each_key_and_hour() {
         let mut volume = super::Volume::default();
-        let asked = [(1, "a", 0), (1, "a", 1), (1, "b", 2), (2, "b", 3), (1, "b", 3_600_000)];
+        let requests = [(1, "a", 0), (1, "a", 1), (1, "b", 2), (2, "b", 3), (1, "b", 3_600_000)];
         assert_eq!(
-            asked.map(|(key, path, ms)| volume.count(&[key; 32], Some(path), ms)),
+            requests.map(|(key, path, ms)| volume.count(&[key; 32], Some(path), ms)),
             [1, 1, 2, 1, 1]
         );
     }

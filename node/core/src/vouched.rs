@@ -1,5 +1,5 @@
-//! The signatures over the snapshot that has replaced the start of this node's log. A node that lags accepts it only with them, and
-//! one of their signers may die for good while this node restarts.
+//! Stores the signatures over the snapshot that has replaced the start of this node's log. A lagging node accepts the
+//! snapshot only with them, and one of the signers may fail permanently while this node restarts.
 
 use crate::evidence::Boots;
 use crate::member::{Member, lock};
@@ -13,10 +13,10 @@ use symbolon_store::{LocalOp, Store};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// Local record: the signatures, and the boots that made them.
-const VOUCHED: &[u8] = &[0x0e];
+/// The key of the local record with the snapshot signatures and the boots that made them.
+const SNAPSHOT_SIGNATURES_KEY: &[u8] = &[0x0e];
 
-/// The statements of the boots that made these signatures, as far as this node knows them.
+/// Returns the statements of the boots that made these signatures, as far as this node knows them.
 pub(crate) fn signers(member: &Member, signed: &[v1::SnapshotSignature]) -> Vec<v1::BootKeys> {
     let mut boots: Vec<v1::BootKeys> = Vec::new();
     for signed in signed {
@@ -33,12 +33,12 @@ pub(crate) fn signers(member: &Member, signed: &[v1::SnapshotSignature]) -> Vec<
 /// Stores the signatures over a snapshot. Only then may it replace the log.
 pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFault> {
     let snapshots = lock(&member.snapshots).evidence(claim).signatures;
-    let kept = v1::Gossip {
+    let evidence = v1::Gossip {
         boots: signers(member, &snapshots),
         snapshots,
         ..v1::Gossip::default()
     };
-    let record = vec![LocalOp::Put(VOUCHED.to_vec(), kept.encode_to_vec().into())];
+    let record = vec![LocalOp::Put(SNAPSHOT_SIGNATURES_KEY.to_vec(), evidence.encode_to_vec().into())];
     member
         .store
         .local()
@@ -46,20 +46,20 @@ pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFaul
         .await
 }
 
-/// Reads them back. Those for an earlier roster do not count any more: the nodes have signed again.
+/// Loads the stored signatures. Signatures for an earlier roster no longer count, because the nodes have signed again.
 pub(crate) fn load(
     store: &Store,
     (roster, provider): (&Roster, &dyn Provider),
     boots: &Boots,
     collected: &Mutex<Collected>,
 ) -> Result<(), StoreFault> {
-    let kept = store.local().get(VOUCHED)?;
+    let stored = store.local().get(SNAPSHOT_SIGNATURES_KEY)?;
     // It was encoded above.
-    let kept = v1::Gossip::decode(kept.unwrap_or(Bytes::new())).unwrap_or_default();
-    for statement in &kept.boots {
+    let stored = v1::Gossip::decode(stored.unwrap_or(Bytes::new())).unwrap_or_default();
+    for statement in &stored.boots {
         boots.keep(roster, provider, statement);
     }
-    for signed in kept.snapshots {
+    for signed in stored.snapshots {
         let node = u16::try_from(signed.node).unwrap_or_default();
         if let Some(key) = boots.signing_key(node, signed.boot_counter) {
             lock(collected).take(signed, roster, &key, provider);

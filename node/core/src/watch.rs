@@ -1,6 +1,6 @@
-//! Watches: a client gets an answer as soon as something has changed, or after a bounded wait (docs/specs/watch.md).
-//! Its rights are checked when it is answered, not when it asked, and the decision is recorded before the answer is
-//! sent.
+//! Watches: a client gets a response as soon as something has changed, or after a bounded wait (docs/specs/watch.md).
+//! Its permissions are checked at the time of the response, not of the request, and the decision is recorded before the
+//! response is sent.
 
 use crate::answers::{Answer, Answering};
 use crate::member::error;
@@ -20,115 +20,116 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 /// Changes within this time are reported together, and batching avoids a permission check for each change.
-const GATHER: Duration = Duration::from_millis(5);
-/// Attempts to decide one answer, if rights change between decision and answer each time.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// The maximum number of times that one response is decided, if permissions keep changing between decision and
+/// response.
 const DECISIONS_MAX: usize = 4;
 
-/// What one look at the state shows.
-struct Look {
+/// The result of evaluating a watch against the state once.
+struct WatchEvaluation {
     ruling: Ruling,
-    told: Result<v1::WatchReply, v1::Error>,
-    /// Whether there were too many changes for one answer.
+    watch_result: Result<v1::WatchReply, v1::Error>,
+    /// Whether there were too many changes for one response.
     cut: bool,
-    /// The count of entries that decisions depend on, at that time.
+    /// The value of [`crate::machine::Published::sensitive`] at the time of the evaluation.
     sensitive: u64,
 }
 
-impl Look {
-    /// Whether there is a reason to answer at once.
-    fn is_news(&self) -> bool {
-        self.ruling.refuses() || self.told.as_ref().map_or(true, |reply| !reply.changes.is_empty())
+impl WatchEvaluation {
+    /// Returns whether there is a reason to respond immediately: a denial, an error or a change.
+    fn should_respond(&self) -> bool {
+        self.ruling.refuses() || self.watch_result.as_ref().map_or(true, |reply| !reply.changes.is_empty())
     }
 
     fn upto(&self) -> Option<u64> {
-        self.told.as_ref().ok().map(|reply| reply.upto)
+        self.watch_result.as_ref().ok().map(|reply| reply.upto)
     }
 }
 
-/// A waiting watch: its place, and the bell that wakes it.
-struct Waiting<'a> {
+/// A waiting watch, with its slot and the receiver that wakes it.
+struct WaitingWatch<'a> {
     answering: &'a Answering<'a>,
     target: &'a Target,
-    bell: Option<Receiver<()>>,
-    _place: WatchSlot,
+    wakeup: Option<Receiver<()>>,
+    _slot: WatchSlot,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingWatch<'_> {
     fn drop(&mut self) {
-        if let Some(bell) = self.bell.take() {
-            self.answering.member.changes.bells().leave(self.target, bell);
+        if let Some(wakeup) = self.wakeup.take() {
+            self.answering.member.changes.notifiers().leave(self.target, wakeup);
         }
     }
 }
 
 impl Answering<'_> {
-    /// What changed at a path or below a folder, as soon as there is something.
+    /// Returns the changes at a path or below a folder, as soon as there are any.
     pub(crate) async fn watch(&self, request: v1::WatchRequest) -> Answer {
         let target = Target::of(&request);
         let wait = Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
-        let (by, mut after) = (Instant::now() + wait, request.after);
+        let (deadline, mut after) = (Instant::now() + wait, request.after);
         self.fresh(0).await?;
-        let looked = self.look(&target, after, request.now)?;
-        if request.now || wait.is_zero() || looked.is_news() {
-            return self.tell(looked, &target, after, request.now).await;
+        let evaluation = self.evaluate(&target, after, request.now)?;
+        if request.now || wait.is_zero() || evaluation.should_respond() {
+            return self.record_and_respond(evaluation, &target, after, request.now).await;
         }
         let mut waiting = self.wait(&target)?;
         loop {
-            // Checked again: something may have changed before the bell was installed.
-            let looked = self.look(&target, after, false)?;
-            if looked.is_news() || Instant::now() >= by {
-                return self.tell(looked, &target, after, false).await;
+            // Check again, because something may have changed before the watch subscribed.
+            let evaluation = self.evaluate(&target, after, false)?;
+            if evaluation.should_respond() || Instant::now() >= deadline {
+                return self.record_and_respond(evaluation, &target, after, false).await;
             }
             // What was filtered out so far need not be checked again.
-            after = looked.upto().unwrap_or(after).max(after);
-            if !looked.cut
-                && let Some(bell) = waiting.bell.as_mut()
-                && matches!(tokio::time::timeout_at(by, bell.changed()).await, Ok(Ok(())))
+            after = evaluation.upto().unwrap_or(after).max(after);
+            if !evaluation.cut
+                && let Some(wakeup) = waiting.wakeup.as_mut()
+                && matches!(tokio::time::timeout_at(deadline, wakeup.changed()).await, Ok(Ok(())))
             {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_DELAY).await;
             }
             self.fresh(0).await?;
         }
     }
 
-    fn wait<'a>(&'a self, target: &'a Target) -> Result<Waiting<'a>, v1::Error> {
-        let place = self.member.watchers.enter(&self.client.key);
-        let place = place.map_err(|full| {
+    fn wait<'a>(&'a self, target: &'a Target) -> Result<WaitingWatch<'a>, v1::Error> {
+        let slot = self.member.watchers.enter(&self.client.key);
+        let slot = slot.map_err(|full| {
             let next = "end other watches, or watch a folder in place of many secrets";
             error(Code::Overloaded, full.to_string(), next)
         })?;
-        Ok(Waiting {
+        Ok(WaitingWatch {
             answering: self,
             target,
-            bell: Some(self.member.changes.bells().listen(target)),
-            _place: place,
+            wakeup: Some(self.member.changes.notifiers().listen(target)),
+            _slot: slot,
         })
     }
 
     /// Decides on the newest state whether the client may watch, and which of the changes it may see.
-    fn look(&self, target: &Target, after: u64, now: bool) -> Result<Look, v1::Error> {
-        let looked = self.member.on_scene(|scene, sensitive| {
+    fn evaluate(&self, target: &Target, after: u64, now: bool) -> Result<WatchEvaluation, v1::Error> {
+        let evaluation = self.member.with_scene(|scene, sensitive| {
             let action = match target {
                 Target::Secret(_) => Action::ReadMetadata,
                 Target::Folder(_) => Action::List,
             };
             let ruling = gate::rule_answer(scene, &self.asker(), action, Some(target.path()), target.is_folder())?;
-            let (told, cut) = match now {
-                true => (Ok(nothing(scene.state_index)), false),
+            let (watch_result, cut) = match now {
+                true => (Ok(empty_reply(scene.state_index)), false),
                 false => self.changes(scene, ruling.answers(), target, after)?,
             };
-            Ok(Look {
+            Ok(WatchEvaluation {
                 ruling,
-                told,
+                watch_result,
                 cut,
                 sensitive,
             })
         });
-        looked?.map_err(broken)
+        evaluation?.map_err(broken)
     }
 
-    /// The changes that the client may see: those of secrets whose metadata it may read. Also returns whether there are
-    /// more.
+    /// Returns the changes that the client may see, which are those of secrets whose metadata it may read. Also returns
+    /// whether there are more.
     fn changes(
         &self,
         scene: &Scene<'_>,
@@ -139,7 +140,7 @@ impl Answering<'_> {
         let upto = scene.state_index;
         if upto <= after {
             // This node lags behind what the client has seen on others.
-            return Ok((Ok(nothing(upto)), false));
+            return Ok((Ok(empty_reply(upto)), false));
         }
         let page = match self.member.changes.page(target, after, upto) {
             Ok(page) => page,
@@ -158,11 +159,11 @@ impl Answering<'_> {
         };
         let caller = caller.filter(|caller| caller.subject.tenant == self.member.roster.first_tenant);
         let Some(caller) = caller else {
-            return Ok((Ok(nothing(page.upto)), page.cut));
+            return Ok((Ok(empty_reply(page.upto)), page.cut));
         };
         let asker = self.asker();
-        let shown = |path: &str| gate::shown(scene, &asker, caller, Action::ReadMetadata, path, false);
-        let changes = page.changes.iter().filter(|change| shown(&change.path));
+        let is_visible = |path: &str| gate::shown(scene, &asker, caller, Action::ReadMetadata, path, false);
+        let changes = page.changes.iter().filter(|change| is_visible(&change.path));
         let reply = v1::WatchReply {
             changes: changes.map(|change| v1::Change::clone(change)).collect(),
             upto: page.upto,
@@ -171,10 +172,10 @@ impl Answering<'_> {
     }
 
     /// Records the decision, then answers. If an entry that it depends on was applied meanwhile, decides again.
-    async fn tell(&self, looked: Look, target: &Target, after: u64, now: bool) -> Answer {
-        let mut looked = looked;
+    async fn record_and_respond(&self, evaluation: WatchEvaluation, target: &Target, after: u64, now: bool) -> Answer {
+        let mut evaluation = evaluation;
         for _ in 0..DECISIONS_MAX {
-            match self.member.releases.answer(looked.ruling).await? {
+            match self.member.releases.answer(evaluation.ruling).await? {
                 Recorded::Answered(..) => {}
                 Recorded::Refused(refusal, receipt) => {
                     crate::member::count(&self.member.counters.denials);
@@ -182,19 +183,19 @@ impl Answering<'_> {
                 }
                 Recorded::Permitted(..) => return Err(error(Code::Internal, "a release is no answer", "")),
             }
-            if self.member.shown.load().sensitive == looked.sensitive {
-                return looked.told.map(response::Result::Watch);
+            if self.member.shown.load().sensitive == evaluation.sensitive {
+                return evaluation.watch_result.map(response::Result::Watch);
             }
             self.fresh(0).await?;
-            looked = self.look(target, after, now)?;
+            evaluation = self.evaluate(target, after, now)?;
         }
         let message = format!("rights change too fast on node {}", self.member.node);
         Err(error(Code::NotFresh, message, "try again"))
     }
 }
 
-/// An answer without changes, up to `upto`.
-fn nothing(upto: u64) -> v1::WatchReply {
+/// Returns a reply that reports no changes up to `upto`.
+fn empty_reply(upto: u64) -> v1::WatchReply {
     v1::WatchReply {
         upto,
         ..v1::WatchReply::default()

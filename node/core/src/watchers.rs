@@ -1,4 +1,4 @@
-//! Clients that wait for changes: how many there may be, and which changes wake them.
+//! Clients that wait for changes: the limits on their number, and which changes wake them.
 
 use crate::member::lock;
 use std::collections::BTreeMap;
@@ -7,16 +7,17 @@ use symbolon_crypto::Hash;
 use symbolon_wire::change::Target;
 use tokio::sync::watch;
 
-/// Waiting watches of one key: more than one agent's secrets need, fewer than a connection has streams.
+/// The maximum number of waiting watches of one key: more than one agent's secrets need, and fewer than a connection
+/// has streams.
 const WATCHERS_OF_ONE_MAX: usize = 64;
-/// Waiting watches of all keys: some 10 KiB each.
+/// The maximum number of waiting watches of all keys together. Each takes about 10 KiB.
 const WATCHERS_MAX: usize = 8_192;
 
-/// Wakes the watches of a path or folder, and no others.
+/// One notification channel for each watched path or folder, so that a change wakes only the watches that it affects.
 #[derive(Default)]
-pub(crate) struct Bells(Mutex<BTreeMap<String, watch::Sender<()>>>);
+pub(crate) struct WatchNotifiers(Mutex<BTreeMap<String, watch::Sender<()>>>);
 
-/// The key of a target: a folder's ends with a slash, which no path does.
+/// Returns the map key of a target. A folder's key ends with a slash, which no path does.
 fn key(target: &Target) -> String {
     match target {
         Target::Secret(path) => path.clone(),
@@ -24,32 +25,32 @@ fn key(target: &Target) -> String {
     }
 }
 
-impl Bells {
+impl WatchNotifiers {
     /// Subscribes to changes at `target`.
     pub(crate) fn listen(&self, target: &Target) -> watch::Receiver<()> {
-        let mut bells = lock(&self.0);
-        bells.entry(key(target)).or_default().subscribe()
+        let mut notifiers = lock(&self.0);
+        notifiers.entry(key(target)).or_default().subscribe()
     }
 
-    /// Unsubscribes. The last watch of a target removes the bell.
-    pub(crate) fn leave(&self, target: &Target, listening: watch::Receiver<()>) {
-        let mut bells = lock(&self.0);
-        drop(listening);
+    /// Unsubscribes from `target`. The last watch of a target removes its channel.
+    pub(crate) fn leave(&self, target: &Target, receiver: watch::Receiver<()>) {
+        let mut notifiers = lock(&self.0);
+        drop(receiver);
         let key = key(target);
-        if bells.get(&key).is_some_and(|bell| bell.receiver_count() == 0) {
-            bells.remove(&key);
+        if notifiers.get(&key).is_some_and(|sender| sender.receiver_count() == 0) {
+            notifiers.remove(&key);
         }
     }
 
     /// Wakes the watches of `path` and of all folders above it.
     pub(crate) fn ring(&self, path: &str) {
-        let bells = lock(&self.0);
-        if bells.is_empty() {
+        let notifiers = lock(&self.0);
+        if notifiers.is_empty() {
             return;
         }
         let ring = |key: &str| {
-            if let Some(bell) = bells.get(key) {
-                bell.send_replace(());
+            if let Some(sender) = notifiers.get(key) {
+                sender.send_replace(());
             }
         };
         ring(path);
@@ -61,50 +62,50 @@ impl Bells {
         }
     }
 
-    /// Wakes all watches: anything may have changed.
-    pub(crate) fn ring_all(&self) {
-        lock(&self.0).values().for_each(|bell| {
-            bell.send_replace(());
+    /// Wakes all watches, because anything may have changed.
+    pub(crate) fn wake_all(&self) {
+        lock(&self.0).values().for_each(|sender| {
+            sender.send_replace(());
         });
     }
 }
 
-/// Counts waiting watches, by key.
+/// Counts waiting watches, by client key.
 #[derive(Default)]
 pub(crate) struct Watchers(Mutex<BTreeMap<Hash, usize>>);
 
-/// The place of a waiting watch; dropping it frees the place.
+/// The slot of a waiting watch. Dropping it frees the slot.
 pub(crate) struct WatchSlot {
     watchers: Arc<Watchers>,
     key: Hash,
 }
 
-/// Why no place is left.
+/// The limit that prevents another watch from waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Full {
-    /// For this key.
+    /// The limit for one key is reached.
     #[error("{WATCHERS_OF_ONE_MAX} watches of this key wait already")]
-    OfOne,
-    /// For anybody.
+    PerKey,
+    /// The limit for all keys together is reached.
     #[error("{WATCHERS_MAX} watches wait already")]
-    OfAll,
+    Total,
 }
 
 impl Watchers {
-    /// Takes a place for `client_key`.
+    /// Takes a slot for `client_key`.
     pub(crate) fn enter(self: &Arc<Self>, client_key: &Hash) -> Result<WatchSlot, Full> {
         self.enter_up_to(client_key, WATCHERS_OF_ONE_MAX)
     }
 
-    /// The same, with another limit for one key.
-    pub(crate) fn enter_up_to(self: &Arc<Self>, client_key: &Hash, of_one_max: usize) -> Result<WatchSlot, Full> {
+    /// Takes a slot for `client_key`, with a custom limit for one key.
+    pub(crate) fn enter_up_to(self: &Arc<Self>, client_key: &Hash, per_key_max: usize) -> Result<WatchSlot, Full> {
         let mut counts = lock(&self.0);
         if counts.values().sum::<usize>() >= WATCHERS_MAX {
-            return Err(Full::OfAll);
+            return Err(Full::Total);
         }
         let own = counts.entry(*client_key).or_default();
-        if *own >= of_one_max {
-            return Err(Full::OfOne);
+        if *own >= per_key_max {
+            return Err(Full::PerKey);
         }
         *own += 1;
         Ok(WatchSlot {
@@ -136,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_change_wakes_who_watches_its_path_or_a_folder_above_it_and_nobody_else() {
-        let bells = Bells::default();
+        let notifiers = WatchNotifiers::default();
         let watched = [
             (Target::Secret("a/b/c".to_owned()), true),
             (folder("a/b"), true),
@@ -146,15 +147,15 @@ mod tests {
             (folder("a/b/c"), false),
             (folder("b"), false),
         ];
-        let listening: Vec<_> = watched.iter().map(|(target, _)| bells.listen(target)).collect();
-        bells.ring("a/b/c");
-        for ((target, woken), listening) in watched.iter().zip(&listening) {
-            assert_eq!(listening.has_changed().unwrap(), *woken, "{target:?}");
+        let receiver: Vec<_> = watched.iter().map(|(target, _)| notifiers.listen(target)).collect();
+        notifiers.ring("a/b/c");
+        for ((target, woken), receiver) in watched.iter().zip(&receiver) {
+            assert_eq!(receiver.has_changed().unwrap(), *woken, "{target:?}");
         }
-        for ((target, _), listening) in watched.iter().zip(listening) {
-            bells.leave(target, listening);
+        for ((target, _), receiver) in watched.iter().zip(receiver) {
+            notifiers.leave(target, receiver);
         }
-        assert!(lock(&bells.0).is_empty(), "a bell that nobody hears stays");
+        assert!(lock(&notifiers.0).is_empty(), "a bell that nobody hears stays");
     }
 
     #[test]
@@ -168,14 +169,14 @@ mod tests {
         let mut own: Vec<WatchSlot> = (0..WATCHERS_OF_ONE_MAX)
             .map(|_| watchers.enter(&key(0)).ok().unwrap())
             .collect();
-        assert_eq!(watchers.enter(&key(0)).err(), Some(Full::OfOne));
+        assert_eq!(watchers.enter(&key(0)).err(), Some(Full::PerKey));
         own.pop();
         own.push(watchers.enter(&key(0)).ok().unwrap());
         let others: Vec<WatchSlot> = (0..10_000)
             .filter_map(|number| watchers.enter(&key(number)).ok())
             .collect();
         assert_eq!(own.len() + others.len(), WATCHERS_MAX);
-        assert_eq!(watchers.enter(&key(20_000)).err(), Some(Full::OfAll));
+        assert_eq!(watchers.enter(&key(20_000)).err(), Some(Full::Total));
         drop((own, others));
         assert!(lock(&watchers.0).is_empty());
     }

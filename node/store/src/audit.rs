@@ -23,11 +23,11 @@ use crate::limits::{LEAF_BYTES_MAX, LEAF_READ_BYTES_MAX, LEAVES_MAX};
 use crate::store::Inner;
 use crate::sync::lock;
 
-/// Bytes of a hash.
+/// The size of a hash in bytes.
 const HASH_BYTES: usize = 32;
 
 /// Level and index of a tile.
-type TilePlace = (u8, u64);
+type TileId = (u8, u64);
 
 /// Why a request to the audit log failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,12 +41,12 @@ pub enum AuditFault {
         /// The first leaf that is missing, or the first under a missing tile.
         index: u64,
     },
-    /// The saved checkpoint is of another history: an old disk was put back, or leaves were changed.
+    /// The saved checkpoint belongs to a different history: an old disk was restored, or leaves were changed.
     #[error("the audit log ends at {size}, but its last checkpoint covers {checkpoint} leaves with another root")]
     CheckpointContradicts {
-        /// Leaves found.
+        /// The number of leaves in the log.
         size: u64,
-        /// Leaves that the checkpoint covers.
+        /// The number of leaves that the checkpoint covers.
         checkpoint: u64,
     },
     /// The leaves do not match the tree.
@@ -55,26 +55,26 @@ pub enum AuditFault {
         /// Number of compared leaves.
         size: u64,
     },
-    /// These leaves were forgotten; their hashes are kept.
+    /// The requested leaves were deleted from the database. Their hashes are kept.
     #[error("the audit log keeps its leaves from {kept_from} on")]
     Forgotten {
-        /// The first leaf that is kept.
+        /// The index of the first leaf that is kept.
         kept_from: u64,
     },
-    /// A proof or root of a tree that the log does not have.
+    /// A proof or root was requested for a tree that is larger than the durable log.
     #[error("the audit log holds {size} durable leaves")]
     BeyondEnd {
-        /// How many there are.
+        /// The number of durable leaves.
         size: u64,
     },
 }
 
-/// Leaves on their way to the disk.
+/// A group of appended leaves that may not be durable yet.
 #[derive(Debug)]
 pub struct Appended {
-    /// Index of the first of them.
+    /// The index of the first leaf of the group.
     pub first: u64,
-    /// Leaves in the log with them.
+    /// The number of leaves in the log, including this group.
     pub size: u64,
     durable: oneshot::Receiver<Result<(), StoreFault>>,
 }
@@ -96,9 +96,9 @@ impl Appended {
 /// A signed checkpoint as the node saved it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedCheckpoint {
-    /// Leaves it covers.
+    /// The number of leaves that the checkpoint covers.
     pub size: u64,
-    /// Root over them.
+    /// The Merkle root over those leaves.
     pub root: Hash,
     /// The signed note.
     pub note: Bytes,
@@ -110,14 +110,17 @@ pub struct AuditLog {
     shared: Arc<Shared>,
 }
 
+/// The state that all clones of an [`AuditLog`] share.
 struct Shared {
     store: Arc<Inner>,
     tree: Mutex<Tree>,
     /// Held while a group is queued, so that leaves reach the disk in the order of their indices.
     order: Mutex<()>,
+    /// The number of durable leaves.
     durable: AtomicU64,
-    /// The first leaf that is kept: a multiple of the width of a tile.
+    /// The index of the first leaf that is kept, which is a multiple of the tile width.
     kept_from: AtomicU64,
+    /// Publishes the number of durable leaves to [`AuditLog::watch`].
     grown: watch::Sender<u64>,
 }
 
@@ -129,17 +132,18 @@ struct Tree {
     /// By tile level: the hashes of the tile that is not full yet.
     edge: BTreeMap<u8, Vec<Hash>>,
     /// Full tiles that are not durable yet.
-    unwritten: BTreeMap<TilePlace, Vec<Hash>>,
-    /// An append failed. The log accepts no more: later leaves could reach the disk without the failed ones.
+    unwritten: BTreeMap<TileId, Vec<Hash>>,
+    /// Whether an append has failed. The log then accepts no more, because later leaves could reach the disk without
+    /// the failed ones.
     failed: bool,
 }
 
-/// What an append adds to the log.
-struct Grown {
+/// The database writes of one append, with the range of leaves and the tiles that it fills.
+struct PreparedAppend {
     first: u64,
     size: u64,
     ops: Vec<Op>,
-    full: Vec<TilePlace>,
+    full: Vec<TileId>,
 }
 
 impl std::fmt::Debug for AuditLog {
@@ -152,7 +156,7 @@ impl std::fmt::Debug for AuditLog {
 
 impl Tree {
     /// Adds a leaf; returns the tiles that it fills.
-    fn append(&mut self, leaf: Hash) -> Vec<TilePlace> {
+    fn append(&mut self, leaf: Hash) -> Vec<TileId> {
         let Self {
             size,
             frontier,
@@ -244,7 +248,7 @@ impl AuditLog {
         Ok(())
     }
 
-    /// One hash of a partial tile: of a leaf, or the root of a full tile one level below.
+    /// Recomputes one hash of a partial tile: the hash of a leaf, or the root of a full tile one level below.
     fn recover_hash(&self, level: u8, index: u64) -> Result<Hash, AuditFault> {
         let Some(below) = level.checked_sub(1) else {
             let leaf = self.shared.store.get(Space::Audit, &keys::leaf(index))?;
@@ -275,12 +279,12 @@ impl AuditLog {
         }
     }
 
-    fn hash(&self, tile: &Tile, place: u16) -> Result<Hash, AuditFault> {
-        let place = usize::from(place);
+    fn hash(&self, tile: &Tile, offset: u16) -> Result<Hash, AuditFault> {
+        let offset = usize::from(offset);
         {
             let tree = lock(&self.shared.tree);
             if let Some(hashes) = tree.unwritten.get(&(tile.level, tile.index)) {
-                return hashes.get(place).copied().ok_or(AuditFault::Gap { index: tile.index });
+                return hashes.get(offset).copied().ok_or(AuditFault::Gap { index: tile.index });
             }
             let hashes = tree
                 .size
@@ -289,13 +293,13 @@ impl AuditLog {
             if tile.index == hashes / TILE_WIDTH {
                 let hashes = tree.edge.get(&tile.level);
                 return hashes
-                    .and_then(|hashes| hashes.get(place))
+                    .and_then(|hashes| hashes.get(offset))
                     .copied()
                     .ok_or(AuditFault::Gap { index: tile.index });
             }
         }
         let hashes = self.stored_tile(tile.level, tile.index)?;
-        hashes.get(place).copied().ok_or(AuditFault::Gap { index: tile.index })
+        hashes.get(offset).copied().ok_or(AuditFault::Gap { index: tile.index })
     }
 
     fn reader(&self, size: u64) -> TileReader<impl Fn(&Tile, u16) -> Result<Hash, AuditFault>> {
@@ -328,11 +332,11 @@ impl AuditLog {
     }
 
     fn enqueue(&self, leaves: &[Vec<u8>], durability: Durability) -> Result<Appended, StoreFault> {
-        self.takes(leaves)?;
+        self.check_appendable(leaves)?;
         let _in_order = lock(&self.shared.order);
-        let Grown { first, size, ops, full } = self.grow(leaves)?;
+        let PreparedAppend { first, size, ops, full } = self.grow(leaves)?;
         let (sender, durable) = oneshot::channel();
-        self.land(ops, durability, size, full, sender);
+        self.submit_append(ops, durability, size, full, sender);
         Ok(Appended { first, size, durable })
     }
 
@@ -343,9 +347,9 @@ impl AuditLog {
     /// # Errors
     /// As [`AuditLog::append`].
     pub fn write(&self, leaves: &[Vec<u8>]) -> Result<u64, StoreFault> {
-        self.takes(leaves)?;
+        self.check_appendable(leaves)?;
         let _in_order = lock(&self.shared.order);
-        let Grown { first, ops, full, .. } = self.grow(leaves)?;
+        let PreparedAppend { first, ops, full, .. } = self.grow(leaves)?;
         let written = self.shared.store.engine.write(ops);
         let mut tree = lock(&self.shared.tree);
         tree.failed |= written.is_err();
@@ -356,7 +360,7 @@ impl AuditLog {
         Ok(first)
     }
 
-    /// Makes durable what [`AuditLog::write`] has written.
+    /// Makes the leaves that [`AuditLog::write`] has written durable.
     ///
     /// # Errors
     /// [`StoreFault`]; the log takes no more leaves until it is opened again.
@@ -373,12 +377,12 @@ impl AuditLog {
                 }
                 tree.size
             };
-            self.land(Vec::new(), Durability::Synced, size, Vec::new(), sender);
+            self.submit_append(Vec::new(), Durability::Synced, size, Vec::new(), sender);
         }
         durable.await.unwrap_or(Err(StoreFault::Stopped))
     }
 
-    fn takes(&self, leaves: &[Vec<u8>]) -> Result<(), StoreFault> {
+    fn check_appendable(&self, leaves: &[Vec<u8>]) -> Result<(), StoreFault> {
         self.shared.store.writable(Taking::New)?;
         match leaves.iter().find(|leaf| leaf.len() > LEAF_BYTES_MAX) {
             Some(large) => Err(StoreFault::TooLarge {
@@ -390,7 +394,8 @@ impl AuditLog {
         }
     }
 
-    fn grow(&self, leaves: &[Vec<u8>]) -> Result<Grown, StoreFault> {
+    /// Adds the leaves to the tree in memory, and returns the writes that store them.
+    fn grow(&self, leaves: &[Vec<u8>]) -> Result<PreparedAppend, StoreFault> {
         let mut tree = lock(&self.shared.tree);
         if tree.failed {
             return Err(StoreFault::Stopped);
@@ -400,21 +405,21 @@ impl AuditLog {
         tree.failed = prepared.is_err();
         let (ops, full) = prepared?;
         let size = tree.size;
-        Ok(Grown { first, size, ops, full })
+        Ok(PreparedAppend { first, size, ops, full })
     }
 
     /// Queues the writes that make the log `size` leaves long, and reports to `durable` once they are durable.
-    fn land(
+    fn submit_append(
         &self,
         ops: Vec<Op>,
         durability: Durability,
         size: u64,
-        full: Vec<TilePlace>,
+        full: Vec<TileId>,
         durable: oneshot::Sender<Result<(), StoreFault>>,
     ) {
         let shared = Arc::clone(&self.shared);
         let done = Box::new(move |result: Result<(), StoreFault>| {
-            let result = shared.landed(size, &full, result);
+            let result = shared.finish_append(size, &full, result);
             // Release the store before reporting: the caller may close it next, and open it again.
             drop(shared);
             // The caller may have given up; the leaves count all the same.
@@ -423,7 +428,7 @@ impl AuditLog {
         self.shared.store.engine.submit(ops, durability, done);
     }
 
-    fn prepare(&self, tree: &mut Tree, leaves: &[Vec<u8>]) -> Result<(Vec<Op>, Vec<TilePlace>), StoreFault> {
+    fn prepare(&self, tree: &mut Tree, leaves: &[Vec<u8>]) -> Result<(Vec<Op>, Vec<TileId>), StoreFault> {
         let store = &self.shared.store;
         let mut ops = Vec::with_capacity(leaves.len().saturating_add(1));
         let mut filled = Vec::new();
@@ -442,19 +447,19 @@ impl AuditLog {
         Ok((ops, filled))
     }
 
-    /// Number of durable leaves.
+    /// Returns the number of durable leaves.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.shared.durable.load(Ordering::Acquire)
     }
 
-    /// Number of durable leaves, as it grows.
+    /// Returns a receiver that follows the number of durable leaves.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.shared.grown.subscribe()
     }
 
-    fn within(&self, size: u64) -> Result<(), AuditFault> {
+    fn require_durable(&self, size: u64) -> Result<(), AuditFault> {
         let durable = self.size();
         if size > durable {
             Err(AuditFault::BeyondEnd { size: durable })
@@ -463,30 +468,31 @@ impl AuditLog {
         }
     }
 
-    /// Root over the first `size` leaves.
+    /// Returns the root over the first `size` leaves.
     ///
     /// # Errors
     /// [`AuditFault::BeyondEnd`] if there are fewer durable ones.
     pub fn root(&self, size: u64) -> Result<Hash, AuditFault> {
-        self.within(size)?;
+        self.require_durable(size)?;
         root_at(&self.reader(size), size).map_err(|error| self.tile_error(error))
     }
 
-    /// Inclusion proof of leaf `index` in the tree over the first `size` leaves (RFC 9162, 2.1.3).
+    /// Returns the inclusion proof of leaf `index` in the tree over the first `size` leaves (RFC 9162, 2.1.3).
     ///
     /// # Errors
     /// As [`AuditLog::root`].
     pub fn inclusion(&self, index: u64, size: u64) -> Result<Vec<Hash>, AuditFault> {
-        self.within(size)?;
+        self.require_durable(size)?;
         inclusion_proof(&self.reader(size), index, size).map_err(|error| self.proof_error(error))
     }
 
-    /// Consistency proof between the trees over the first `old` and the first `new` leaves (RFC 9162, 2.1.4).
+    /// Returns the consistency proof between the trees over the first `old` and the first `new` leaves (RFC 9162,
+    /// 2.1.4).
     ///
     /// # Errors
     /// As [`AuditLog::root`].
     pub fn consistency(&self, old: u64, new: u64) -> Result<Vec<Hash>, AuditFault> {
-        self.within(new)?;
+        self.require_durable(new)?;
         consistency_proof(&self.reader(new), old, new).map_err(|error| self.proof_error(error))
     }
 
@@ -497,7 +503,7 @@ impl AuditLog {
         }
     }
 
-    /// The bytes of a tile: its hashes, one after the other (C2SP tlog-tiles).
+    /// Returns the bytes of a tile, which are its concatenated hashes (C2SP tlog-tiles).
     ///
     /// # Errors
     /// As [`AuditLog::root`], if the durable log does not have all of them.
@@ -517,8 +523,8 @@ impl AuditLog {
         Ok(hashes.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// Durable leaves from `first` on, at most `limit` of them and about [`LEAF_READ_BYTES_MAX`] bytes, but at least one
-    /// if there is one.
+    /// Returns durable leaves starting at `first`: at most `limit` of them and about [`LEAF_READ_BYTES_MAX`] bytes, but
+    /// at least one if there is one.
     ///
     /// # Errors
     /// [`AuditFault::Gap`] if one is missing; [`AuditFault::Forgotten`] before [`AuditLog::kept_from`].
@@ -549,8 +555,8 @@ impl AuditLog {
         Ok(leaves)
     }
 
-    /// Hashes of durable leaves from `first` on, at most `limit` of them and only from full tiles. Hashes of forgotten
-    /// leaves are included.
+    /// Returns the hashes of durable leaves starting at `first`: at most `limit` of them, and only from full tiles.
+    /// Hashes of forgotten leaves are included.
     ///
     /// # Errors
     /// [`AuditFault::Gap`] if a tile is missing.
@@ -572,7 +578,7 @@ impl AuditLog {
         Ok(hashes)
     }
 
-    /// The first leaf that is kept.
+    /// Returns the index of the first leaf that is kept.
     #[must_use]
     pub fn kept_from(&self) -> u64 {
         self.shared.kept_from.load(Ordering::Acquire)
@@ -606,8 +612,8 @@ impl AuditLog {
         Ok(until)
     }
 
-    /// Reads every kept leaf and recomputes the tree, with the stored hashes of forgotten leaves: whether the log on
-    /// disk is the log that was written.
+    /// Checks that the log on disk is the log that was written, and returns its root. Reads every kept leaf and
+    /// recomputes the tree, using the stored hashes of forgotten leaves.
     ///
     /// # Errors
     /// [`AuditFault`] with the first place that is wrong.
@@ -653,7 +659,7 @@ impl AuditLog {
     }
 
     async fn save(&self, key: &[u8], saved: &SavedCheckpoint) -> Result<(), AuditFault> {
-        self.within(saved.size)?;
+        self.require_durable(saved.size)?;
         let mut bytes = saved.size.to_be_bytes().to_vec();
         bytes.extend_from_slice(&saved.root);
         bytes.extend_from_slice(&saved.note);
@@ -671,7 +677,7 @@ impl AuditLog {
         Ok(receiver.await.unwrap_or(Err(StoreFault::Stopped))?)
     }
 
-    /// The checkpoint saved last.
+    /// Returns the most recently saved checkpoint.
     ///
     /// # Errors
     /// [`AuditFault::Store`].
@@ -679,7 +685,7 @@ impl AuditLog {
         self.saved(keys::CHECKPOINT)
     }
 
-    /// The checkpoint saved last with enough cosignatures.
+    /// Returns the most recently saved checkpoint that has enough cosignatures.
     ///
     /// # Errors
     /// [`AuditFault::Store`].
@@ -707,7 +713,7 @@ impl AuditLog {
         Ok(Some(saved))
     }
 
-    /// Bytes that the log occupies.
+    /// Returns the number of bytes that the log occupies.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -718,7 +724,7 @@ impl AuditLog {
 
 impl Shared {
     /// Records that a group is durable, or failed.
-    fn landed(&self, size: u64, full: &[TilePlace], result: Result<(), StoreFault>) -> Result<(), StoreFault> {
+    fn finish_append(&self, size: u64, full: &[TileId], result: Result<(), StoreFault>) -> Result<(), StoreFault> {
         let mut tree = lock(&self.tree);
         match result {
             Ok(()) => {

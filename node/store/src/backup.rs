@@ -1,8 +1,8 @@
 //! Offline copies of a stopped node's store.
 //!
-//! A backup is a RocksDB checkpoint without the kept states, which the next mark creates again. It is sealed like the
-//! store and opens only with the node's state key. A restored node lags behind, and may lack entries that it once
-//! acknowledged: it must rejoin the cluster before it counts again.
+//! A backup is a RocksDB checkpoint without the states kept for snapshots, which the next mark creates again. It is
+//! encrypted like the store, and opens only with the node's state key. A restored node lags behind and may lack entries
+//! that it once acknowledged, so it must rejoin the cluster before it counts again.
 
 use std::path::{Path, PathBuf};
 
@@ -20,28 +20,28 @@ pub enum BackupError {
     /// The store failed; another process may have it open.
     #[error(transparent)]
     Store(#[from] StoreFault),
-    /// There is no store there.
+    /// The path contains no store.
     #[error("{path} holds no store")]
     NoStore {
-        /// Where it should be.
+        /// The path where a store was expected.
         path: PathBuf,
     },
     /// The path is not a backup, but the store of a running node.
     #[error("{path} is in use by a node that runs: symbolon-node backup copies it")]
     InUse {
-        /// Where it is.
+        /// The path of the database.
         path: PathBuf,
     },
     /// The target exists. Nothing is ever overwritten.
     #[error("{path} exists; give a path that does not")]
     TargetExists {
-        /// The target.
+        /// The path of the target.
         path: PathBuf,
     },
     /// A file could not be read or written.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The cause.
         source: std::io::Error,
@@ -53,10 +53,10 @@ pub enum BackupError {
 /// # Errors
 /// [`BackupError`]; the store is untouched, and a partial target removed.
 pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
-    let database = present(store)?;
-    absent(to)?;
-    std::fs::create_dir_all(to).map_err(file(to))?;
-    let copied = || -> Result<(), StoreFault> {
+    let database = existing_database(store)?;
+    require_absent(to)?;
+    std::fs::create_dir_all(to).map_err(file_error(to))?;
+    let copy = || -> Result<(), StoreFault> {
         let mut options = database_options();
         options.create_if_missing(false);
         // Opening takes the lock that a running node holds.
@@ -66,7 +66,7 @@ pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
             .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE)))
             .map_err(crate::rocks::fault::io("copying the store"))
     };
-    copied().map_err(|fault| {
+    copy().map_err(|fault| {
         if let Err(error) = std::fs::remove_dir_all(to) {
             tracing::warn!(%error, "a partial backup could not be removed");
         }
@@ -79,9 +79,9 @@ pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
 /// # Errors
 /// [`BackupError`]; a partial target is removed.
 pub fn restore(from: &Path, store: &Path) -> Result<(), BackupError> {
-    let database = present(from)?;
-    absent(store)?;
-    unused(&database)?;
+    let database = existing_database(from)?;
+    require_absent(store)?;
+    require_not_in_use(&database)?;
     let target = store.join(DATABASE);
     copy_directory(&database, &target).inspect_err(|_| {
         if let Err(error) = std::fs::remove_dir_all(store) {
@@ -90,12 +90,12 @@ pub fn restore(from: &Path, store: &Path) -> Result<(), BackupError> {
     })
 }
 
-/// How much of a backup was read.
+/// The amount of data that [`check`] read from a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Records, of all kinds.
+    /// The number of records of all kinds.
     pub records: u64,
-    /// Their bytes.
+    /// The total size of their keys and values.
     pub bytes: u64,
 }
 
@@ -104,7 +104,7 @@ pub struct Checked {
 /// # Errors
 /// [`BackupError`], [`StoreFault::Corrupt`] among them.
 pub fn check(from: &Path) -> Result<Checked, BackupError> {
-    let database = present(from)?;
+    let database = existing_database(from)?;
     let failed = crate::rocks::fault::io("reading the backup");
     let db = DB::open_cf_descriptors_read_only(&Options::default(), &database, descriptors(BLOCK_CACHE_BYTES), false)
         .map_err(&failed)?;
@@ -125,7 +125,7 @@ pub fn check(from: &Path) -> Result<Checked, BackupError> {
     Ok(checked)
 }
 
-fn present(store: &Path) -> Result<PathBuf, BackupError> {
+fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
     let database = store.join(DATABASE);
     if database.join("CURRENT").is_file() {
         Ok(database)
@@ -135,18 +135,18 @@ fn present(store: &Path) -> Result<PathBuf, BackupError> {
 }
 
 /// Refuses the store of a running node, whose files change while they are copied. RocksDB locks a file there.
-fn unused(database: &Path) -> Result<(), BackupError> {
+fn require_not_in_use(database: &Path) -> Result<(), BackupError> {
     let Ok(lock) = std::fs::File::options().write(true).open(database.join("LOCK")) else {
         return Ok(());
     };
-    let whole = nix::libc::flock {
+    let whole_file_lock = nix::libc::flock {
         l_type: nix::libc::F_WRLCK as i16,
         l_whence: nix::libc::SEEK_SET as i16,
         l_start: 0,
         l_len: 0,
         l_pid: 0,
     };
-    match nix::fcntl::fcntl(&lock, nix::fcntl::FcntlArg::F_SETLK(&whole)) {
+    match nix::fcntl::fcntl(&lock, nix::fcntl::FcntlArg::F_SETLK(&whole_file_lock)) {
         Ok(_) => Ok(()),
         Err(_) => Err(BackupError::InUse {
             path: database.to_owned(),
@@ -154,7 +154,7 @@ fn unused(database: &Path) -> Result<(), BackupError> {
     }
 }
 
-fn absent(target: &Path) -> Result<(), BackupError> {
+fn require_absent(target: &Path) -> Result<(), BackupError> {
     if target.exists() {
         Err(BackupError::TargetExists {
             path: target.to_owned(),
@@ -164,7 +164,7 @@ fn absent(target: &Path) -> Result<(), BackupError> {
     }
 }
 
-fn file(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
+fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
     let path = path.to_owned();
     move |source| BackupError::File {
         path: path.clone(),
@@ -174,20 +174,20 @@ fn file(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
 
 /// Copies files instead of linking them: a store must not share files with a backup that has to outlive it.
 fn copy_directory(from: &Path, to: &Path) -> Result<(), BackupError> {
-    std::fs::create_dir_all(to).map_err(file(to))?;
-    for entry in std::fs::read_dir(from).map_err(file(from))? {
-        let source = entry.map_err(file(from))?.path();
+    std::fs::create_dir_all(to).map_err(file_error(to))?;
+    for entry in std::fs::read_dir(from).map_err(file_error(from))? {
+        let source = entry.map_err(file_error(from))?.path();
         let Some(name) = source.file_name() else { continue };
         if name == "LOCK" {
             continue;
         }
         let target = to.join(name);
-        std::fs::copy(&source, &target).map_err(file(&source))?;
+        std::fs::copy(&source, &target).map_err(file_error(&source))?;
         std::fs::File::open(&target)
             .and_then(|copied| copied.sync_all())
-            .map_err(file(&target))?;
+            .map_err(file_error(&target))?;
     }
     std::fs::File::open(to)
         .and_then(|directory| directory.sync_all())
-        .map_err(file(to))
+        .map_err(file_error(to))
 }

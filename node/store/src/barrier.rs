@@ -1,4 +1,4 @@
-//! The barrier: everything that reaches the disk goes through it (docs/contributing/architecture.md).
+//! The encryption barrier: everything that reaches the disk goes through it (docs/contributing/architecture.md).
 //!
 //! ```text
 //! PRK          = HKDF-Extract(salt "symbolon/v1/barrier", ikm state key)
@@ -33,7 +33,7 @@ use crate::limits::{SEALS_PER_SEGMENT, SEGMENT_KEYS_KEPT, SEGMENTS_PER_OPENING};
 use crate::options::Options;
 use crate::sync::{lock, read, write};
 
-/// Salt of the extraction.
+/// The salt for HKDF-Extract.
 const SALT: &[u8] = b"symbolon/v1/barrier";
 const INFO_SEGMENT: &[u8] = b"segment";
 const INFO_HEADER: &[u8] = b"header";
@@ -51,11 +51,15 @@ const NONCE_BYTES: usize = 12;
 /// Seals values and hashes names, with keys derived from one state key.
 pub struct Barrier {
     prk: Hkdf<Sha256>,
+    /// The HMAC key for names.
     names: Secret<32>,
     aead: Arc<dyn Aead + Send + Sync>,
     rng: Mutex<Box<dyn CryptoRng + Send>>,
+    /// The cache of derived segment keys, by segment.
     keys: RwLock<HashMap<u32, Arc<Secret<32>>>>,
+    /// The first segment that this opening of the store has reserved.
     first_segment: u32,
+    /// The number of values sealed since the store was opened.
     seals: AtomicU64,
 }
 
@@ -152,7 +156,7 @@ impl Barrier {
         Ok(key)
     }
 
-    /// The segment for the next seal.
+    /// Returns the segment for the next seal.
     fn segment(&self) -> Result<u32, StoreFault> {
         let seals = self.seals.fetch_add(1, Ordering::Relaxed);
         let nth = u32::try_from(seals / SEALS_PER_SEGMENT)
@@ -200,12 +204,12 @@ impl Barrier {
         Ok(buffer)
     }
 
-    /// The hash that replaces a parent in the name index.
+    /// Returns the hash that replaces a parent in the name index.
     pub(crate) fn parent(&self, kind: u8, parent: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"parent", &[kind], parent])
     }
 
-    /// The hash that replaces a name in the name index.
+    /// Returns the hash that replaces a name in the name index.
     pub(crate) fn name(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"name", &[kind], parent, name])
     }
@@ -233,8 +237,8 @@ fn aad(space: Space, key: &[u8], segment: u32) -> Vec<u8> {
     aad
 }
 
-/// The cryptographic operations cannot fail for the sizes used here; if the library reports a failure, nothing may be
-/// written.
+/// Returns the error for a failure of the cryptographic library. Its operations cannot fail for the sizes used here, so
+/// if it reports a failure, nothing may be written.
 fn seal_failed() -> StoreFault {
     StoreFault::Io {
         operation: "sealing",

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use symbolon_consensus::{Done, Durability, StoreFault};
 
-/// Parts of the database; RocksDB's column families.
+/// A key space of the database, which is a column family in RocksDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Space {
     /// Raft log.
     Log = 1,
-    /// Replicated records, names, and how far the log is applied to them.
+    /// Replicated records, names, and the log position up to which they are applied.
     State = 2,
     /// Records that only this node has.
     Local = 3,
     /// Audit log.
     Audit = 4,
-    /// Chain values.
+    /// The values of the hash chain over the log, by index.
     Chain = 5,
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum Op {
         space: Space,
         key: Vec<u8>,
     },
-    /// Keys from `from` until before `until`, at a cost that does not depend on their number.
+    /// Deletes the keys in `from..until`, at a cost that does not depend on their number.
     DeleteRange {
         space: Space,
         from: Vec<u8>,
@@ -68,15 +68,15 @@ impl Op {
 /// A key and its sealed value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
-/// A kept state and its index.
+/// A frozen copy of the database that is kept for a snapshot, with its log index.
 pub(crate) type RetainedState = (u64, Arc<dyn Read>);
 
 /// Reads from the database as it is now, or from a snapshot of it.
 pub(crate) trait Read: Send + Sync {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault>;
 
-    /// Pairs with keys from `from` until before `until`, ascending, at most `limit`; stops after `bytes_max` bytes of
-    /// values, but not before the first.
+    /// Returns at most `limit` pairs with keys in `from..until`, in ascending order. Stops after `bytes_max` bytes of
+    /// values, but not before the first pair.
     fn scan(
         &self,
         space: Space,
@@ -86,7 +86,7 @@ pub(crate) trait Read: Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<Pair>, StoreFault>;
 
-    /// The pair with the highest key before `until`, if that key is not below `from`.
+    /// Returns the pair with the highest key in `from..until`.
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault>;
 }
 
@@ -97,16 +97,16 @@ pub struct MemoryUsage {
     pub memtables: u64,
     /// Recently read blocks of files.
     pub cache: u64,
-    /// Index and filter of each open file: they grow with the file's content.
+    /// The index and filter of each open file. They grow with the file's content.
     pub readers: u64,
 }
 
 /// A database with one write-ahead log.
 pub(crate) trait Engine: Read + 'static {
-    /// A snapshot of the current database.
+    /// Returns a snapshot of the current database.
     fn snapshot(&self) -> Box<dyn Read + '_>;
 
-    /// Writes atomically; readers see it at once. It becomes durable with the next sync, in order.
+    /// Writes atomically. Readers see the write immediately, and it becomes durable with the next sync, in order.
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreFault>;
 
     /// Like [`Engine::write`], and durable on return. For rare writes: each costs a sync of its own.
@@ -121,21 +121,21 @@ pub(crate) trait Engine: Read + 'static {
     /// Copies the current database to `to`, which must not exist; on one file system the copy shares files.
     fn copy(&self, to: &Path) -> Result<(), StoreFault>;
 
-    /// The kept states, ascending by index.
+    /// Returns the kept states in ascending order of index.
     fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault>;
 
     /// Drops the kept states up to `upto`, except those at `except`, once nobody reads them.
     fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
 
-    /// Free bytes for this process.
+    /// Returns the free disk space that is available to this process, in bytes.
     fn free_bytes(&self) -> Result<u64, StoreFault>;
 
-    /// Bytes that a space occupies.
+    /// Returns the number of bytes that a space occupies.
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault>;
 
-    /// Memory that the database and its kept states use.
+    /// Returns the memory that the database and its kept states use.
     fn held(&self) -> Result<MemoryUsage, StoreFault>;
 
-    /// Syncs made so far.
+    /// Returns the number of syncs so far.
     fn syncs(&self) -> u64;
 }

@@ -1,4 +1,4 @@
-//! A kept state, unsealed.
+//! Decrypting access to a kept state: a frozen copy of the database from which a snapshot is read.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use crate::barrier::Barrier;
 use crate::engine::Read;
 use crate::view::RecordReader;
 
+/// The state at log index `index`, frozen for a snapshot.
 pub(crate) struct FrozenState {
     pub(crate) index: u64,
     pub(crate) read: Arc<dyn Read>,

@@ -21,29 +21,34 @@
 
 use symbolon_consensus::Slot;
 
+/// The key of the barrier's header, in the local space.
 pub(crate) const HEADER: &[u8] = &[0];
+/// The key of the current state generation, in the local space.
 pub(crate) const GENERATION: &[u8] = &[2];
+/// The key of the latest checkpoint, in the audit space.
 pub(crate) const CHECKPOINT: &[u8] = &[3];
+/// The key of the latest checkpoint with t cosignatures, in the audit space.
 pub(crate) const COSIGNED: &[u8] = &[4];
+/// The key of the index of the first leaf that is kept, in the audit space.
 pub(crate) const KEPT_FROM: &[u8] = &[5];
 
 const PART_RECORD: u8 = 1;
 const PART_NAME: u8 = 2;
 const PART_APPLIED: u8 = 3;
 
-/// Bytes before a record key.
+/// The length of the prefix that precedes a record key.
 pub(crate) const RECORD_PREFIX_BYTES: usize = 5;
 
 pub(crate) fn index(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// The index at the end of a key that [`index`] or [`leaf`] made.
+/// Returns the index at the end of a key that [`index`] or [`leaf`] made.
 pub(crate) fn index_of(key: &[u8]) -> Option<u64> {
     key.last_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// After the last index.
+/// A key that sorts after the key of every index.
 pub(crate) const INDEX_END: &[u8] = &[0xff; 9];
 
 pub(crate) fn record(generation: u32, key: &[u8]) -> Vec<u8> {
@@ -62,11 +67,12 @@ pub(crate) fn applied(generation: u32) -> Vec<u8> {
     part(generation, PART_APPLIED, &[])
 }
 
-/// The prefix of all keys of one generation.
+/// Returns the prefix of all keys of one generation.
 pub(crate) fn generation(generation: u32) -> Vec<u8> {
     generation.to_be_bytes().to_vec()
 }
 
+/// Builds a state key from the generation, one of the `PART_` tags, and the remaining pieces.
 fn part(generation: u32, part: u8, rest: &[&[u8]]) -> Vec<u8> {
     let mut key = generation.to_be_bytes().to_vec();
     key.push(part);
@@ -98,7 +104,7 @@ pub(crate) fn tile(level: u8, index: u64) -> Vec<u8> {
     key
 }
 
-/// The first key after all that begin with `prefix`, which must not be empty.
+/// Returns the first key after all keys that begin with `prefix`, which must not be empty.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -111,7 +117,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     vec![u8::MAX; prefix.len().saturating_add(1)]
 }
 
-/// The first key after `key`.
+/// Returns the first key after `key`.
 pub(crate) fn after(key: &[u8]) -> Vec<u8> {
     let mut next = key.to_vec();
     next.push(0);

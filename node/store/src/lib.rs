@@ -1,4 +1,5 @@
-//! A node's storage: RocksDB behind the barrier, and an in-memory twin that loses unsynced writes in a crash.
+//! A node's storage: RocksDB behind an encryption barrier, and an in-memory equivalent that loses unsynced writes in a
+//! simulated crash.
 //!
 //! | module | keeps |
 //! |---|---|
@@ -10,7 +11,7 @@
 //! All of it is in one database with one write-ahead log, so that one sync makes a log entry and an audit leaf durable
 //! together. Syncs are grouped: everything that arrives during one sync shares the next.
 //!
-//! The store makes no decisions. Where data lies: `docs/contributing/architecture.md`.
+//! The store makes no decisions. `docs/contributing/architecture.md` describes where data is stored.
 #![forbid(unsafe_code)]
 
 mod audit;

@@ -14,47 +14,47 @@ use crate::sync::lock;
 
 /// Cache of recently read own records, unsealed: a read needs one fragment, and finding and opening it on disk costs
 /// more than a lookup. Once a write has ended, the cache returns no older value.
-pub(crate) struct Lately(Mutex<ReadCache>);
+pub(crate) struct LocalCache(Mutex<ReadCache>);
 
 struct ReadCache {
-    known: RecordCache,
+    records: RecordCache,
     /// Number of writes that have ended. A read that began before the latest of them caches nothing.
     writes: u64,
 }
 
-impl Default for Lately {
+impl Default for LocalCache {
     fn default() -> Self {
         Self(Mutex::new(ReadCache {
-            known: RecordCache::bounded(LATELY_BYTES_MAX),
+            records: RecordCache::bounded(LATELY_BYTES_MAX),
             writes: 0,
         }))
     }
 }
 
-impl Lately {
-    /// The cached record, or else the number of writes so far, for [`Lately::keep`].
+impl LocalCache {
+    /// Returns the cached record, or else the number of writes so far, to pass to [`LocalCache::keep`].
     fn get(&self, key: &[u8]) -> Result<Bytes, u64> {
-        let mut asked = lock(&self.0);
-        asked.known.get(key).flatten().ok_or(asked.writes)
+        let mut cache = lock(&self.0);
+        cache.records.get(key).flatten().ok_or(cache.writes)
     }
 
-    /// Caches a record, unless a write has ended since the read began at `asked_at`.
-    fn keep(&self, key: Vec<u8>, value: &Bytes, asked_at: u64) {
-        let mut asked = lock(&self.0);
-        if asked.writes == asked_at && value.len() <= LATELY_BYTES_EACH {
-            asked.known.put(key, Some(value.clone()));
+    /// Caches a record, unless a write has finished since the read began, when the count was `writes_at_start`.
+    fn keep(&self, key: Vec<u8>, value: &Bytes, writes_at_start: u64) {
+        let mut cache = lock(&self.0);
+        if cache.writes == writes_at_start && value.len() <= LATELY_BYTES_EACH {
+            cache.records.put(key, Some(value.clone()));
         }
     }
 
     /// Drops written records from the cache.
     fn forget(&self, keys: &[Vec<u8>]) {
-        let mut asked = lock(&self.0);
-        asked.writes += 1;
-        keys.iter().for_each(|key| asked.known.forget(key));
+        let mut cache = lock(&self.0);
+        cache.writes += 1;
+        keys.iter().for_each(|key| cache.records.forget(key));
     }
 }
 
-/// The node's own records. Clones share them.
+/// A handle to the records that only this node has. Clones share the records.
 #[derive(Clone)]
 pub struct Local {
     store: Arc<Inner>,
@@ -66,7 +66,7 @@ impl std::fmt::Debug for Local {
     }
 }
 
-/// One write.
+/// One write to the local records.
 #[derive(Clone, Debug)]
 pub enum LocalOp {
     /// Writes a record.
@@ -80,24 +80,26 @@ impl Local {
         Self { store }
     }
 
-    /// The record under `key`. Keys are in the clear on disk: kinds, ids and indices, never names.
+    /// Returns the record under `key`. Keys are stored unencrypted, so they hold kinds, ids and indices, but never
+    /// names.
     ///
     /// # Errors
     /// [`StoreFault`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreFault> {
         let key = keys::local(key);
-        let asked_at = match self.store.lately.get(&key) {
-            Ok(known) => return Ok(Some(known)),
-            Err(asked_at) => asked_at,
+        let writes_at_start = match self.store.local_cache.get(&key) {
+            Ok(cached) => return Ok(Some(cached)),
+            Err(writes_at_start) => writes_at_start,
         };
-        let found = self.store.get(Space::Local, &key)?.map(Bytes::from);
-        if let Some(value) = &found {
-            self.store.lately.keep(key, value, asked_at);
+        let stored = self.store.get(Space::Local, &key)?.map(Bytes::from);
+        if let Some(value) = &stored {
+            self.store.local_cache.keep(key, value, writes_at_start);
         }
-        Ok(found)
+        Ok(stored)
     }
 
-    /// Records whose keys begin with `prefix`, ascending, strictly after `after` if given, at most `limit`.
+    /// Returns at most `limit` records whose keys begin with `prefix`, in ascending order, starting strictly after
+    /// `after` if it is given.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -116,25 +118,27 @@ impl Local {
         pairs.into_iter().map(unseal).collect()
     }
 
-    /// Writes a batch atomically. Resolves when it is as durable as asked, sharing the sync with log and audit log.
+    /// Writes a batch atomically. Resolves when it has the requested durability, and shares the sync with the log and
+    /// the audit log.
     ///
     /// # Errors
-    /// [`StoreFault`]; of a failed batch nothing is kept.
+    /// [`StoreFault`]. No part of a failed batch is kept.
     pub async fn write(&self, batch: Vec<LocalOp>, durability: Durability) -> Result<(), StoreFault> {
         self.store.writable(Taking::New)?;
         self.write_from_reserve(batch, durability).await
     }
 
-    /// The same for the few bytes without which a node cannot start: it may take them from the disk's reserve.
+    /// Works like [`Self::write`], but may use the disk's reserve. It is for the few bytes without which a node cannot
+    /// start.
     ///
     /// # Errors
-    /// [`StoreFault`]; of a failed batch nothing is kept.
+    /// [`StoreFault`]. No part of a failed batch is kept.
     pub async fn write_from_reserve(&self, batch: Vec<LocalOp>, durability: Durability) -> Result<(), StoreFault> {
         let (keys, ops) = self.ops(batch)?;
         let (sender, receiver) = oneshot::channel();
-        let lately = Arc::clone(&self.store.lately);
+        let local_cache = Arc::clone(&self.store.local_cache);
         let done = Box::new(move |result| {
-            lately.forget(&keys);
+            local_cache.forget(&keys);
             // The caller may have given up waiting.
             let _ = sender.send(result);
         });
@@ -142,19 +146,19 @@ impl Local {
         receiver.await.unwrap_or(Err(StoreFault::Stopped))
     }
 
-    /// Writes a batch at once and visibly; durable with the next sync.
+    /// Writes a batch so that it is visible immediately. It becomes durable with the next sync.
     ///
     /// # Errors
-    /// [`StoreFault`]; of a failed batch nothing is kept.
+    /// [`StoreFault`]. No part of a failed batch is kept.
     pub fn write_now(&self, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
         self.store.writable(Taking::New)?;
         let (keys, ops) = self.ops(batch)?;
         let written = self.store.engine.write(ops);
-        self.store.lately.forget(&keys);
+        self.store.local_cache.forget(&keys);
         written
     }
 
-    /// The keys that a batch changes, and its operations.
+    /// Returns the keys that a batch changes, and its database operations.
     fn ops(&self, batch: Vec<LocalOp>) -> Result<(Vec<Vec<u8>>, Vec<Op>), StoreFault> {
         let space = Space::Local;
         let (mut keys, mut ops) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
@@ -177,29 +181,29 @@ mod tests {
 
     const KEY: &[u8] = b"key";
 
-    fn read(lately: &Lately, asked_at: u64, value: &'static [u8]) {
-        lately.keep(KEY.to_vec(), &Bytes::from_static(value), asked_at);
+    fn read(local_cache: &LocalCache, writes_at_start: u64, value: &'static [u8]) {
+        local_cache.keep(KEY.to_vec(), &Bytes::from_static(value), writes_at_start);
     }
 
     #[test]
     fn a_read_during_a_write_is_not_cached_after_it() {
-        let lately = Lately::default();
-        let beside = lately.get(KEY).unwrap_err();
-        read(&lately, beside, b"old");
-        lately.forget(&[KEY.to_vec()]);
-        assert!(lately.get(KEY).is_err(), "kept before it ended");
-        read(&lately, beside, b"old");
-        assert!(lately.get(KEY).is_err(), "asked for before it ended");
-        let after = lately.get(KEY).unwrap_err();
-        read(&lately, after, b"new");
-        assert_eq!(lately.get(KEY), Ok(Bytes::from_static(b"new")));
+        let local_cache = LocalCache::default();
+        let during_write = local_cache.get(KEY).unwrap_err();
+        read(&local_cache, during_write, b"old");
+        local_cache.forget(&[KEY.to_vec()]);
+        assert!(local_cache.get(KEY).is_err(), "kept before it ended");
+        read(&local_cache, during_write, b"old");
+        assert!(local_cache.get(KEY).is_err(), "asked for before it ended");
+        let after = local_cache.get(KEY).unwrap_err();
+        read(&local_cache, after, b"new");
+        assert_eq!(local_cache.get(KEY), Ok(Bytes::from_static(b"new")));
     }
 
     #[test]
     fn a_write_keeps_other_records_in_the_cache() {
-        let lately = Lately::default();
-        read(&lately, 0, b"value");
-        lately.forget(&[b"another".to_vec()]);
-        assert_eq!(lately.get(KEY), Ok(Bytes::from_static(b"value")));
+        let local_cache = LocalCache::default();
+        read(&local_cache, 0, b"value");
+        local_cache.forget(&[b"another".to_vec()]);
+        assert_eq!(local_cache.get(KEY), Ok(Bytes::from_static(b"value")));
     }
 }

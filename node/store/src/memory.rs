@@ -1,4 +1,4 @@
-//! An in-memory twin of the store, whose disk loses unsynced writes in a crash.
+//! An in-memory storage engine, whose simulated disk loses unsynced writes in a crash.
 //!
 //! A [`MemoryDisk`] outlives the stores opened on it, as a disk outlives processes. Writes are visible at once and
 //! durable only after a sync, in order, as behind RocksDB's one write-ahead log. [`MemoryDisk::crash`] drops the rest and
@@ -35,25 +35,26 @@ impl std::fmt::Debug for MemoryDisk {
 
 #[derive(Default)]
 struct Disk {
-    /// What a crash leaves.
+    /// The data that survives a crash.
     durable: Map,
-    /// What readers see. Shared with snapshots; copied when written while one is held.
+    /// The data that readers see. It is shared with snapshots, and copied on write while one is held.
     visible: Arc<Map>,
-    /// Visible but not durable, oldest first.
+    /// The batches that are visible but not durable, oldest first.
     journal: VecDeque<Vec<Op>>,
     /// Number of batches written so far; the journal's last batch has this number.
     written: u64,
     frozen: BTreeMap<u64, Arc<Map>>,
-    /// Waiting for the next sync.
+    /// The callbacks that wait for the next sync.
     waiting: Vec<Done>,
     syncing: bool,
     syncs: u64,
-    /// Counts crashes. A store opened before the last one is cut off.
-    life: u64,
+    /// The number of crashes so far. A store that was opened before the last crash is cut off.
+    crash_count: u64,
     stopped: bool,
     faults: Faults,
 }
 
+/// The faults that are injected into a simulated disk.
 #[derive(Clone, Copy, Default)]
 struct Faults {
     sync_delay: Duration,
@@ -76,12 +77,12 @@ fn apply(map: &mut Map, ops: &[Op]) {
                     Bound::Included((*space, from.clone())),
                     Bound::Excluded((*space, until.clone())),
                 );
-                let gone: Vec<_> = if from < until {
+                let deleted_keys: Vec<_> = if from < until {
                     map.range(range).map(|(key, _)| key.clone()).collect()
                 } else {
                     Vec::new()
                 };
-                for key in gone {
+                for key in deleted_keys {
                     map.remove(&key);
                 }
             }
@@ -117,8 +118,8 @@ impl Disk {
             return Ok(());
         }
         let length = u64::try_from(self.journal.len()).unwrap_or(u64::MAX);
-        let already = self.written.saturating_sub(length);
-        for _ in already..upto {
+        let already_synced = self.written.saturating_sub(length);
+        for _ in already_synced..upto {
             let Some(ops) = self.journal.pop_front() else { break };
             apply(&mut self.durable, &ops);
         }
@@ -127,26 +128,26 @@ impl Disk {
 }
 
 impl MemoryDisk {
-    /// An empty disk without faults or delays.
+    /// Creates an empty disk without faults or delays.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine stops: what was not synced is gone, and every store open on this disk is cut off.
+    /// Simulates a crash: unsynced writes are lost, and every store that is open on this disk is cut off.
     pub fn crash(&self) {
         let waiting = {
             let mut disk = lock(&self.disk);
             disk.visible = Arc::new(disk.durable.clone());
             disk.journal.clear();
-            disk.life = disk.life.saturating_add(1);
+            disk.crash_count = disk.crash_count.saturating_add(1);
             disk.syncing = false;
             std::mem::take(&mut disk.waiting)
         };
         fail(waiting, &StoreFault::Stopped);
     }
 
-    /// A copy of what a crash would leave.
+    /// Returns a new disk with the data that would survive a crash.
     #[must_use]
     pub fn copy(&self) -> Self {
         let copy = Self::new();
@@ -154,42 +155,43 @@ impl MemoryDisk {
         copy
     }
 
-    /// Crashes, and then holds what `from` holds durably. An empty one makes it empty.
+    /// Simulates a crash, and replaces the contents with the durable contents of `from`. If `from` is empty, this wipes
+    /// the disk.
     pub fn put_back(&self, from: &Self) {
         let durable = lock(&from.disk).durable.clone();
         lock(&self.disk).durable = durable;
         self.crash();
     }
 
-    /// How long each sync takes from now on. Zero completes submissions at once.
+    /// Sets how long each sync takes from now on. Zero completes submissions immediately.
     pub fn set_sync_delay(&self, delay: Duration) {
         lock(&self.disk).faults.sync_delay = delay;
     }
 
-    /// Whether syncs fail from now on. After one has, the store stops until it is opened again.
+    /// Sets whether syncs fail from now on. After a failed sync, the store stops until it is opened again.
     pub fn set_syncs_fail(&self, fail: bool) {
         let mut disk = lock(&self.disk);
         disk.faults.fail_syncs = fail;
     }
 
-    /// Whether only the reserve is left from now on: the store refuses new data, but no write fails.
+    /// Sets whether only the disk's reserve is left. The store then rejects new data, but no write fails.
     pub fn set_reserve_used(&self, used: bool) {
         lock(&self.disk).faults.reserve_used = used;
     }
 
-    /// Whether syncs only pretend from now on. A seeded bug: with it, acknowledged writes are lost in a crash.
+    /// Sets whether syncs are skipped but reported as successful. This seeded bug loses acknowledged writes in a crash.
     #[cfg(feature = "sabotage")]
     pub fn set_syncs_skipped(&self, skipped: bool) {
         lock(&self.disk).faults.skip_syncs = skipped;
     }
 
-    /// Batches that a crash would lose.
+    /// Returns the number of batches that a crash would lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         lock(&self.disk).journal.len()
     }
 
-    /// Everything that a thief of the disk would find: keys and sealed values, including unsynced ones.
+    /// Returns everything that a thief of the disk would find: keys and sealed values, including unsynced ones.
     #[must_use]
     pub fn raw(&self) -> Vec<u8> {
         let disk = lock(&self.disk);
@@ -200,12 +202,12 @@ impl MemoryDisk {
     }
 
     /// Syncs for all waiting callers, until there are none.
-    async fn sync_loop(self, life: u64) {
+    async fn sync_loop(self, crash_count: u64) {
         loop {
             // What arrives during a sync shares the next one.
             let (delay, upto, group) = {
                 let mut disk = lock(&self.disk);
-                if disk.life != life {
+                if disk.crash_count != crash_count {
                     return;
                 }
                 if disk.waiting.is_empty() {
@@ -217,7 +219,7 @@ impl MemoryDisk {
             tokio::time::sleep(delay).await;
             let result = {
                 let mut disk = lock(&self.disk);
-                if disk.life == life {
+                if disk.crash_count == crash_count {
                     disk.sync(upto)
                 } else {
                     Err(StoreFault::Stopped)
@@ -239,7 +241,7 @@ fn fail(waiting: Vec<Done>, fault: &StoreFault) {
 /// A store's connection to the disk, until the next crash.
 pub(crate) struct MemoryEngine {
     disk: MemoryDisk,
-    life: u64,
+    crash_count: u64,
 }
 
 impl MemoryEngine {
@@ -247,24 +249,24 @@ impl MemoryEngine {
         let mut guard = lock(&disk.disk);
         // This is a new process: a failed sync of the last one does not matter.
         guard.stopped = false;
-        let life = guard.life;
+        let crash_count = guard.crash_count;
         drop(guard);
         Self {
             disk: disk.clone(),
-            life,
+            crash_count,
         }
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Disk) -> Result<T, StoreFault>) -> Result<T, StoreFault> {
+    fn with_disk<T>(&self, act: impl FnOnce(&mut Disk) -> Result<T, StoreFault>) -> Result<T, StoreFault> {
         let mut disk = lock(&self.disk.disk);
-        if disk.life != self.life {
+        if disk.crash_count != self.crash_count {
             return Err(StoreFault::Stopped);
         }
         act(&mut disk)
     }
 
     fn visible(&self) -> Result<Arc<Map>, StoreFault> {
-        self.with(|disk| Ok(Arc::clone(&disk.visible)))
+        self.with_disk(|disk| Ok(Arc::clone(&disk.visible)))
     }
 }
 
@@ -289,15 +291,15 @@ impl Read for Map {
             Bound::Excluded((space, until.to_vec())),
         );
         let mut bytes = 0usize;
-        let mut found = Vec::new();
+        let mut pairs = Vec::new();
         for ((_, key), value) in self.range(range).take(limit) {
-            if bytes >= bytes_max && !found.is_empty() {
+            if bytes >= bytes_max && !pairs.is_empty() {
                 break;
             }
             bytes = bytes.saturating_add(value.len());
-            found.push((key.clone(), value.clone()));
+            pairs.push((key.clone(), value.clone()));
         }
-        Ok(found)
+        Ok(pairs)
     }
 
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault> {
@@ -316,15 +318,15 @@ impl Read for Map {
 }
 
 /// A snapshot of the disk, or the reason why it cannot be read.
-struct AsOf(Result<Arc<Map>, StoreFault>);
+struct DiskSnapshot(Result<Arc<Map>, StoreFault>);
 
-impl AsOf {
+impl DiskSnapshot {
     fn map(&self) -> Result<&Map, StoreFault> {
         self.0.as_deref().map_err(Clone::clone)
     }
 }
 
-impl Read for AsOf {
+impl Read for DiskSnapshot {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         Read::get(self.map()?, space, key)
     }
@@ -347,7 +349,7 @@ impl Read for AsOf {
 
 impl Read for MemoryEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.with(|disk| Read::get(&*disk.visible, space, key))
+        self.with_disk(|disk| Read::get(&*disk.visible, space, key))
     }
 
     fn scan(
@@ -358,32 +360,32 @@ impl Read for MemoryEngine {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<Pair>, StoreFault> {
-        self.with(|disk| disk.visible.scan(space, from, until, limit, bytes_max))
+        self.with_disk(|disk| disk.visible.scan(space, from, until, limit, bytes_max))
     }
 
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault> {
-        self.with(|disk| Read::last(&*disk.visible, space, from, until))
+        self.with_disk(|disk| Read::last(&*disk.visible, space, from, until))
     }
 }
 
 impl Engine for MemoryEngine {
     fn snapshot(&self) -> Box<dyn Read + '_> {
-        Box::new(AsOf(self.visible()))
+        Box::new(DiskSnapshot(self.visible()))
     }
 
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
-        self.with(|disk| disk.write(ops)).map(|_| ())
+        self.with_disk(|disk| disk.write(ops)).map(|_| ())
     }
 
     fn write_durably(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
-        self.with(|disk| {
+        self.with_disk(|disk| {
             let written = disk.write(ops)?;
             disk.sync(written)
         })
     }
 
     fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
-        let outcome = self.with(|disk| {
+        let outcome = self.with_disk(|disk| {
             let written = disk.write(ops)?;
             let needs_sync = durability != Durability::Lazy;
             let waits = needs_sync && !disk.faults.sync_delay.is_zero();
@@ -401,7 +403,7 @@ impl Engine for MemoryEngine {
         disk.waiting.push(done);
         if !std::mem::replace(&mut disk.syncing, true) {
             drop(disk);
-            tokio::spawn(self.disk.clone().sync_loop(self.life));
+            tokio::spawn(self.disk.clone().sync_loop(self.crash_count));
         }
     }
 
@@ -413,33 +415,33 @@ impl Engine for MemoryEngine {
     }
 
     fn freeze(&self, index: u64) -> Result<Arc<dyn Read>, StoreFault> {
-        self.with(|disk| {
+        self.with_disk(|disk| {
             if let Some(map) = disk.frozen.get(&index) {
-                return Ok(Arc::new(AsOf(Ok(Arc::clone(map)))) as Arc<dyn Read>);
+                return Ok(Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
             }
             let written = disk.written;
             // Like a RocksDB checkpoint, which flushes: a kept state is durable.
             disk.sync(written)?;
             let map = Arc::clone(&disk.visible);
             disk.frozen.insert(index, Arc::clone(&map));
-            Ok(Arc::new(AsOf(Ok(map))) as Arc<dyn Read>)
+            Ok(Arc::new(DiskSnapshot(Ok(map))) as Arc<dyn Read>)
         })
     }
 
     fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault> {
-        let keep = |(index, map): (&u64, &Arc<Map>)| (*index, Arc::new(AsOf(Ok(Arc::clone(map)))) as Arc<dyn Read>);
-        self.with(|disk| Ok(disk.frozen.iter().map(keep).collect()))
+        let to_retained = |(index, map): (&u64, &Arc<Map>)| (*index, Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
+        self.with_disk(|disk| Ok(disk.frozen.iter().map(to_retained).collect()))
     }
 
     fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
-        self.with(|disk| {
+        self.with_disk(|disk| {
             disk.frozen.retain(|index, _| *index > upto || except.contains(index));
             Ok(())
         })
     }
 
     fn free_bytes(&self) -> Result<u64, StoreFault> {
-        self.with(|disk| {
+        self.with_disk(|disk| {
             if disk.stopped {
                 return Err(StoreFault::Stopped);
             }
@@ -452,8 +454,8 @@ impl Engine for MemoryEngine {
     }
 
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault> {
-        self.with(|disk| {
-            let pairs = disk.visible.iter().filter(|((of, _), _)| *of == space);
+        self.with_disk(|disk| {
+            let pairs = disk.visible.iter().filter(|((key_space, _), _)| *key_space == space);
             let bytes: usize = pairs
                 .map(|((_, key), value)| key.len().saturating_add(value.len()))
                 .sum();

@@ -11,9 +11,9 @@ use crate::limits::RESERVE_BYTES;
 
 /// Options for opening a store.
 pub struct Options {
-    /// Opens everything that this node has on disk. The node's root of trust unwraps it.
+    /// The key that decrypts everything that this node has on disk. The node's root of trust unwraps it.
     pub state_key: Secret<32>,
-    /// AES-256-GCM.
+    /// The implementation of AES-256-GCM.
     pub aead: Arc<dyn Aead + Send + Sync>,
     /// The source of nonces.
     pub rng: Box<dyn CryptoRng + Send>,
@@ -22,7 +22,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults.
+    /// Creates options with the default disk reserve.
     #[must_use]
     pub fn new(state_key: Secret<32>, aead: Arc<dyn Aead + Send + Sync>, rng: Box<dyn CryptoRng + Send>) -> Self {
         Self {

@@ -13,37 +13,38 @@ use symbolon_consensus::RecordCache;
 use crate::limits::{RECENT_BYTES_EACH, RECENT_BYTES_MAX};
 use crate::sync::lock;
 
-pub(crate) struct Recent {
-    /// Raised when a commit begins and when it ends: odd during a commit, and after a failed one.
+/// The cache of recently read records of the newest state.
+pub(crate) struct StateCache {
+    /// Incremented when a commit begins and when it ends, so it is odd during a commit and after a failed one.
     commits: AtomicU64,
     /// Held during a commit: a second one at the same time would make the count even.
     committing: Mutex<()>,
-    known: Mutex<RecordCache>,
+    records: Mutex<RecordCache>,
 }
 
-/// Identifies the state that a view sees, by the count that [`Recent::now`] read before the view was taken.
+/// Identifies the state that a view sees, by the count that [`StateCache::now`] read before the view was taken.
 #[derive(Clone, Copy)]
 pub(crate) struct AsOf<'a> {
-    recent: &'a Recent,
+    recent: &'a StateCache,
     commits: u64,
 }
 
-impl Default for Recent {
+impl Default for StateCache {
     fn default() -> Self {
         Self {
             commits: AtomicU64::new(0),
             committing: Mutex::new(()),
-            known: Mutex::new(nothing()),
+            records: Mutex::new(empty_cache()),
         }
     }
 }
 
-fn nothing() -> RecordCache {
+fn empty_cache() -> RecordCache {
     RecordCache::bounded(RECENT_BYTES_MAX)
 }
 
-impl Recent {
-    /// The current count. Call this before taking a view of the newest state.
+impl StateCache {
+    /// Captures the current commit count. Call this before taking a view of the newest state.
     pub(crate) fn now(&self) -> AsOf<'_> {
         AsOf {
             recent: self,
@@ -53,44 +54,44 @@ impl Recent {
 
     /// Begins a commit that changes the records under `keys`. The cache is not used until this commit, or a later one,
     /// is [done](Committing::done).
-    pub(crate) fn commit<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Committing<'_> {
+    pub(crate) fn commit<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> CommitGuard<'_> {
         let committing = self.begin();
-        let mut known = lock(&self.known);
+        let mut records = lock(&self.records);
         #[cfg(feature = "sabotage")]
         let keys = keys.filter(|_| !symbolon_sabotage::Bug::CommittedStaysKnown.on());
-        keys.for_each(|key| known.forget(key));
+        keys.for_each(|key| records.forget(key));
         committing
     }
 
-    /// The same for a commit that replaces all records with another state.
-    pub(crate) fn replace(&self) -> Committing<'_> {
+    /// Works like [`Self::commit`], for a commit that replaces all records with another state.
+    pub(crate) fn replace(&self) -> CommitGuard<'_> {
         let committing = self.begin();
-        *lock(&self.known) = nothing();
+        *lock(&self.records) = empty_cache();
         committing
     }
 
-    fn begin(&self) -> Committing<'_> {
-        let one_at_a_time = lock(&self.committing);
+    fn begin(&self) -> CommitGuard<'_> {
+        let commit_lock = lock(&self.committing);
         // Raise the count before any record is dropped from the cache, so that no earlier reader adds it again
         // afterwards.
-        let after_one_that_failed = !self.commits.load(Ordering::SeqCst).is_multiple_of(2);
+        let previous_failed = !self.commits.load(Ordering::SeqCst).is_multiple_of(2);
         self.commits
-            .fetch_add(if after_one_that_failed { 2 } else { 1 }, Ordering::SeqCst);
-        Committing {
+            .fetch_add(if previous_failed { 2 } else { 1 }, Ordering::SeqCst);
+        CommitGuard {
             commits: &self.commits,
-            _one_at_a_time: one_at_a_time,
+            _commit_lock: commit_lock,
         }
     }
 }
 
-/// A commit under way.
-pub(crate) struct Committing<'a> {
+/// A commit in progress.
+pub(crate) struct CommitGuard<'a> {
     commits: &'a AtomicU64,
-    _one_at_a_time: MutexGuard<'a, ()>,
+    _commit_lock: MutexGuard<'a, ()>,
 }
 
-impl Committing<'_> {
-    /// Ends the commit: the database holds its changes.
+impl CommitGuard<'_> {
+    /// Ends the commit, once the database holds its changes.
     pub(crate) fn done(self) {
         self.commits.fetch_add(1, Ordering::SeqCst);
     }
@@ -104,21 +105,21 @@ impl AsOf<'_> {
         newest && self.commits.is_multiple_of(2)
     }
 
-    /// The record, if it is cached and this view sees the newest state.
+    /// Returns the record, if it is cached and this view sees the newest state.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let mut known = lock(&self.recent.known);
-        self.is_newest().then(|| known.get(key).flatten()).flatten()
+        let mut records = lock(&self.recent.records);
+        self.is_newest().then(|| records.get(key).flatten()).flatten()
     }
 
-    /// Caches a record that this view has read, if it sees the newest state. Missing records are not cached: strangers
-    /// could fill the memory with records that do not exist.
+    /// Caches a record that this view has read, if it sees the newest state. Missing records are not cached, because
+    /// unregistered clients could fill the memory with records that do not exist.
     pub(crate) fn keep(&self, key: Vec<u8>, value: &Bytes) {
         if value.len() > RECENT_BYTES_EACH {
             return;
         }
-        let mut known = lock(&self.recent.known);
+        let mut records = lock(&self.recent.records);
         if self.is_newest() {
-            known.put(key, Some(value.clone()));
+            records.put(key, Some(value.clone()));
         }
     }
 }
@@ -129,24 +130,24 @@ mod tests {
 
     const KEY: &[u8] = b"key";
 
-    fn keep(of: AsOf<'_>, value: &'static [u8]) {
-        of.keep(KEY.to_vec(), &Bytes::from_static(value));
+    fn keep(view: AsOf<'_>, value: &'static [u8]) {
+        view.keep(KEY.to_vec(), &Bytes::from_static(value));
     }
 
     #[test]
     fn after_a_failed_commit_nothing_is_cached_until_one_succeeds() {
-        let recent = Recent::default();
+        let recent = StateCache::default();
         keep(recent.now(), b"first");
         assert!(recent.now().get(KEY).is_some());
         drop(recent.commit([KEY].into_iter()));
         keep(recent.now(), b"either");
         assert_eq!(recent.now().get(KEY), None);
         let commit = recent.commit([KEY].into_iter());
-        let beside = recent.now();
-        keep(beside, b"before");
-        assert_eq!(beside.get(KEY), None);
+        let during_commit = recent.now();
+        keep(during_commit, b"before");
+        assert_eq!(during_commit.get(KEY), None);
         commit.done();
-        keep(beside, b"before");
+        keep(during_commit, b"before");
         assert_eq!(recent.now().get(KEY), None);
         keep(recent.now(), b"after");
         assert_eq!(recent.now().get(KEY), Some(Bytes::from_static(b"after")));

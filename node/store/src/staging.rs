@@ -1,4 +1,4 @@
-//! A snapshot being received: its records are a generation of the state that is not in force yet.
+//! Staging of an incoming snapshot. Its records form a generation of the state that is not active yet.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,19 +13,20 @@ use crate::store::Inner;
 use crate::sync::write;
 use crate::view::{RecordReader, join_named};
 
+/// A snapshot that is being written into the next generation of the state.
 pub(crate) struct StagedState {
     store: Arc<Inner>,
     generation: u32,
-    /// Set once the installation begins: from then on the records may be in force.
+    /// Set once the installation begins. From then on the records may be the active state.
     installing: bool,
-    _turn: Turn,
+    _lock: StagingLock,
 }
 
-/// The exclusive right to write into the next generation. A second writer could change records that were already
-/// checked, and continue once they are in force.
-struct Turn(Arc<Inner>);
+/// The exclusive lock on writing into the next generation. A second writer could change records that were already
+/// checked, and continue once they are active.
+struct StagingLock(Arc<Inner>);
 
-impl Turn {
+impl StagingLock {
     fn take(store: &Arc<Inner>) -> Result<Self, StoreFault> {
         let taken = store.staging.swap(true, Ordering::AcqRel);
         #[cfg(feature = "sabotage")]
@@ -37,7 +38,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for StagingLock {
     fn drop(&mut self) {
         self.0.staging.store(false, Ordering::Release);
     }
@@ -45,7 +46,7 @@ impl Drop for Turn {
 
 impl StagedState {
     pub(crate) fn begin(store: Arc<Inner>) -> Result<Self, StoreFault> {
-        let turn = Turn::take(&store)?;
+        let staging_lock = StagingLock::take(&store)?;
         let current = *crate::sync::read(&store.generation);
         let generation = current.checked_add(1).ok_or(StoreFault::Corrupt {
             what: "generation",
@@ -55,7 +56,7 @@ impl StagedState {
             store,
             generation,
             installing: false,
-            _turn: turn,
+            _lock: staging_lock,
         };
         staged.clear()?;
         Ok(staged)
@@ -126,7 +127,7 @@ impl Staging for StagedState {
             clear_generation(*generation),
         ];
         // If this write fails, its effect is unknown. The next opening of the store clears the generation that is not
-        // in force.
+        // active.
         self.installing = true;
         store.engine.write_durably(ops)?;
         *generation = self.generation;

@@ -16,10 +16,10 @@ use crate::barrier::Barrier;
 use crate::engine::{Engine, MemoryUsage, Op, Read, Space};
 use crate::kept_state::FrozenState;
 use crate::keys;
-use crate::local::{Lately, Local};
+use crate::local::{LocalCache, Local};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::options::Options;
-use crate::recent::Recent;
+use crate::recent::StateCache;
 use crate::rocks::RocksEngine;
 use crate::staging::{StagedState, clear_generation};
 use crate::sync::read;
@@ -27,23 +27,26 @@ use crate::view::{RecordReader, join_named};
 
 pub use crate::view::StoreView;
 
-/// Everything a node keeps, behind the barrier. Clones share it; the database closes with the last of them.
+/// All data that a node stores, behind the encryption barrier. Clones share it, and the database closes when the last
+/// one is dropped.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
 }
 
+/// The state that all handles of a [`Store`] share.
 pub(crate) struct Inner {
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) barrier: Arc<Barrier>,
-    /// Generation of the state in force. Read-locked while a view is taken, so that no view sees half a switch.
+    /// The generation of the active state. It is read-locked while a view is taken, so that no view sees half of a
+    /// switch.
     pub(crate) generation: RwLock<u32>,
     /// Whether a snapshot is being written into the next generation.
     pub(crate) staging: AtomicBool,
     /// Cache of recently read applied records.
-    pub(crate) recent: Recent,
-    /// Cache of recently read own records.
-    pub(crate) lately: Arc<Lately>,
+    pub(crate) recent: StateCache,
+    /// Cache of recently read local records.
+    pub(crate) local_cache: Arc<LocalCache>,
     reserve_bytes: u64,
 }
 
@@ -56,18 +59,19 @@ impl std::fmt::Debug for Store {
 }
 
 impl Inner {
-    /// A sealed write.
+    /// Seals `plain`, and returns the operation that stores it.
     pub(crate) fn put(&self, space: Space, key: Vec<u8>, plain: &[u8]) -> Result<Op, StoreFault> {
         let value = self.barrier.seal(space, &key, plain)?;
         Ok(Op::Put { space, key, value })
     }
 
-    /// An unsealed read.
+    /// Reads and decrypts the value under `key`.
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         let sealed = self.engine.get(space, key)?;
         sealed.map(|sealed| self.barrier.open(space, key, &sealed)).transpose()
     }
 
+    /// Fails if the disk has less free space than the reserve for this kind of write.
     pub(crate) fn writable(&self, what: Taking) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
         let reserve_bytes = match what {
@@ -119,7 +123,7 @@ impl Store {
     /// # Errors
     /// [`StoreFault::WrongStateKey`], [`StoreFault::Locked`], or what the database reports.
     pub fn open(path: &Path, options: Options) -> Result<Self, StoreFault> {
-        Self::over(Box::new(RocksEngine::open(path)?), options)
+        Self::with_engine(Box::new(RocksEngine::open(path)?), options)
     }
 
     /// Opens the store on a simulated disk.
@@ -127,10 +131,10 @@ impl Store {
     /// # Errors
     /// As [`Store::open`].
     pub fn open_in_memory(disk: &MemoryDisk, options: Options) -> Result<Self, StoreFault> {
-        Self::over(Box::new(MemoryEngine::open(disk)), options)
+        Self::with_engine(Box::new(MemoryEngine::open(disk)), options)
     }
 
-    fn over(engine: Box<dyn Engine>, options: Options) -> Result<Self, StoreFault> {
+    fn with_engine(engine: Box<dyn Engine>, options: Options) -> Result<Self, StoreFault> {
         let reserve_bytes = options.reserve_bytes;
         let header = engine.get(Space::Local, keys::HEADER)?;
         let (barrier, header) = Barrier::raise(options, header.as_deref())?;
@@ -144,30 +148,30 @@ impl Store {
             barrier: Arc::new(barrier),
             generation: RwLock::new(0),
             staging: AtomicBool::new(false),
-            recent: Recent::default(),
-            lately: Arc::default(),
+            recent: StateCache::default(),
+            local_cache: Arc::default(),
             reserve_bytes,
         };
         let generation = generation(&*inner.engine, &inner.barrier)?;
         *crate::sync::write(&inner.generation) = generation;
-        // Clear what an interrupted installation left.
+        // Clear the records that an interrupted snapshot installation left behind.
         if let Some(next) = generation.checked_add(1) {
             inner.engine.write(vec![clear_generation(next)])?;
         }
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// A consistent view of the applied records.
+    /// Returns a consistent view of the applied records.
     #[must_use]
     pub fn reader(&self) -> StoreView<'_> {
         let recent = self.inner.recent.now();
         StoreView {
             recent: Some(recent),
-            ..self.plain_view()
+            ..self.uncached_view()
         }
     }
 
-    fn plain_view(&self) -> StoreView<'_> {
+    fn uncached_view(&self) -> StoreView<'_> {
         let generation = read(&self.inner.generation);
         StoreView {
             read: self.inner.engine.snapshot(),
@@ -177,7 +181,7 @@ impl Store {
         }
     }
 
-    /// Records of this node alone.
+    /// Returns a handle to the records that only this node has.
     #[must_use]
     pub fn local(&self) -> Local {
         Local::new(Arc::clone(&self.inner))
@@ -195,19 +199,19 @@ impl Store {
     /// makes of a closed store.
     ///
     /// # Errors
-    /// What the database reports.
+    /// Returns the error that the database reports.
     pub fn copy(&self, to: &Path) -> Result<(), StoreFault> {
         std::fs::create_dir_all(to).map_err(crate::rocks::fault::file("copying the store"))?;
         self.inner.engine.copy(&to.join(crate::rocks::DATABASE))
     }
 
-    /// Syncs of the database so far.
+    /// Returns the number of database syncs so far.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.inner.engine.syncs()
     }
 
-    /// Bytes free on the store's disk.
+    /// Returns the free space on the store's disk, in bytes.
     ///
     /// # Errors
     /// [`StoreFault::Io`].
@@ -215,7 +219,7 @@ impl Store {
         self.inner.engine.free_bytes()
     }
 
-    /// Memory that the database holds.
+    /// Returns the memory that the database uses.
     ///
     /// # Errors
     /// [`StoreFault::Io`].
@@ -235,7 +239,7 @@ impl Store {
     }
 }
 
-/// The generation in force in a database; 0 in an empty one.
+/// Returns the active generation of a database, or 0 if it is empty.
 fn generation(read: &(impl Read + ?Sized), barrier: &Barrier) -> Result<u32, StoreFault> {
     let Some(sealed) = read.get(Space::Local, keys::GENERATION)? else {
         return Ok(0);
@@ -313,7 +317,7 @@ impl Storage for Store {
 
     fn view(&self) -> Box<dyn View + '_> {
         // Apply has its own cache of records.
-        Box::new(self.plain_view())
+        Box::new(self.uncached_view())
     }
 
     fn commit(&self, changes: Changes, chain: &[(u64, ChainValue)], applied: Bytes) -> Result<(), StoreFault> {
@@ -383,12 +387,12 @@ impl Storage for Store {
         Ok(Box::new(StagedState::begin(Arc::clone(&self.inner))?))
     }
 
-    fn writable(&self, what: Taking) -> Result<(), StoreFault> {
-        self.inner.writable(what)
+    fn writable(&self, kind: Taking) -> Result<(), StoreFault> {
+        self.inner.writable(kind)
     }
 }
 
-/// The key under which an operation changes the state, if it does.
+/// Returns the key that an operation changes in the state, if it changes the state.
 fn state_key(op: &Op) -> Option<&[u8]> {
     match op {
         Op::Put { space, key, .. } | Op::Delete { space, key } if *space == Space::State => Some(key),

@@ -1,4 +1,4 @@
-//! Applied records as the state machine sees them: unsealed, with names.
+//! Applied records as the state machine sees them: decrypted, and with their names.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::engine::{Pair, Read, Space};
 use crate::keys;
 use crate::recent::AsOf;
 
-/// How many names are read at once while a parent is listed.
+/// How many names are read in one batch while a parent is listed.
 const NAMES_PER_READ: usize = 1024;
 
-/// One generation of the state.
+/// Reads and decrypts the records of one generation of the state.
 pub(crate) struct RecordReader<'a, R: ?Sized> {
     pub(crate) read: &'a R,
     pub(crate) barrier: &'a Barrier,
@@ -35,8 +35,8 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
     }
 
     fn opened(&self, key: Vec<u8>) -> Result<Option<Bytes>, StoreFault> {
-        if let Some(known) = self.recent.and_then(|recent| recent.get(&key)) {
-            return Ok(Some(known));
+        if let Some(cached) = self.recent.and_then(|recent| recent.get(&key)) {
+            return Ok(Some(cached));
         }
         let Some(sealed) = self.read.get(Space::State, &key)? else {
             return Ok(None);
@@ -109,7 +109,7 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
     }
 }
 
-/// The content of a name's sealed value: `length u32 ‖ name ‖ value`.
+/// Encodes the plaintext that is stored for a name: `length u32 ‖ name ‖ value`.
 pub(crate) fn join_named(name: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreFault> {
     let length = u32::try_from(name.len()).map_err(|_| StoreFault::TooLarge {
         what: "name",
@@ -148,7 +148,7 @@ impl std::fmt::Debug for StoreView<'_> {
 }
 
 impl StoreView<'_> {
-    /// The index of the last applied entry in this view; 0 before the first.
+    /// Returns the index of the last applied entry in this view, or 0 before the first.
     ///
     /// # Errors
     /// [`StoreFault`].

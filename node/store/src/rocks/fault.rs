@@ -4,10 +4,10 @@ use symbolon_consensus::StoreFault;
 
 use crate::engine::Space;
 
-/// How the errors begin that say that the database is already open, in another process or in this one.
-const LOCKED: [&str; 2] = ["IO error: While lock file: ", "IO error: lock hold by current process"];
+/// The prefixes of the errors that mean that the database is already open, in another process or in this one.
+const LOCKED_ERROR_PREFIXES: [&str; 2] = ["IO error: While lock file: ", "IO error: lock hold by current process"];
 
-/// Maps an error of `operation`.
+/// Returns a function that converts a RocksDB error from `operation` to a [`StoreFault`].
 pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFault {
     move |error| {
         let message = error.to_string();
@@ -23,7 +23,7 @@ pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFau
                 kind: 0,
             },
             // Only the beginning counts: a path follows it, which may contain anything.
-            rocksdb::ErrorKind::IOError if LOCKED.iter().any(|told| message.starts_with(told)) => StoreFault::Locked,
+            rocksdb::ErrorKind::IOError if LOCKED_ERROR_PREFIXES.iter().any(|prefix| message.starts_with(prefix)) => StoreFault::Locked,
             _ => StoreFault::Io {
                 operation,
                 detail: message.into(),
@@ -32,7 +32,7 @@ pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFau
     }
 }
 
-/// Maps an error of the file system.
+/// Returns a function that converts a file system error from `operation` to a [`StoreFault`].
 pub(crate) fn file(operation: &'static str) -> impl Fn(std::io::Error) -> StoreFault {
     move |error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
@@ -48,7 +48,7 @@ pub(crate) fn file(operation: &'static str) -> impl Fn(std::io::Error) -> StoreF
     }
 }
 
-/// The error for a missing column family.
+/// Returns the error for a missing column family.
 pub(crate) fn missing(space: Space) -> StoreFault {
     StoreFault::Corrupt {
         what: space.name(),

@@ -14,13 +14,13 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreFault> {
 }
 
 /// Creates a directory and its missing parents, each durably.
-pub(crate) fn make_durably(path: &Path) -> Result<(), StoreFault> {
-    let missing: Vec<&Path> = path.ancestors().take_while(|one| !one.exists()).collect();
+pub(crate) fn create_dir_durably(path: &Path) -> Result<(), StoreFault> {
+    let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     std::fs::create_dir_all(path).map_err(file("creating a directory"))?;
-    for made in missing {
-        match made.parent() {
-            Some(above) if above.as_os_str().is_empty() => sync_directory(Path::new("."))?,
-            Some(above) => sync_directory(above)?,
+    for created in missing {
+        match created.parent() {
+            Some(parent) if parent.as_os_str().is_empty() => sync_directory(Path::new("."))?,
+            Some(parent) => sync_directory(parent)?,
             None => {}
         }
     }

@@ -1,4 +1,5 @@
-//! Kept states: RocksDB checkpoints, which share the database's files by hard links.
+//! States that are kept for snapshots. Each is a RocksDB checkpoint, which shares the database's files through hard
+//! links.
 //!
 //! ```text
 //! <store>/db                    the database
@@ -16,20 +17,22 @@ use rocksdb::{DB, Options};
 use symbolon_consensus::StoreFault;
 
 use super::fault::{file, io};
-use super::folder::{make_durably, sync_directory};
+use super::folder::{create_dir_durably, sync_directory};
 use super::open::Database;
-use super::{add_held, descriptors};
+use super::{add_memory_usage, descriptors};
 use crate::engine::{MemoryUsage, Pair, Read, RetainedState, Space};
 use crate::limits::{FROZEN_CACHE_BYTES, FROZEN_OPEN_FILES_MAX};
 use crate::sync::lock;
 
 /// The directory of kept states, below the store's directory.
 pub(crate) const MARKS: &str = "marks";
+/// The extension of a directory that is unfinished or half removed.
 const PART: &str = "part";
 
+/// The kept states on disk, by the log index of their snapshot mark.
 pub(crate) struct Marks {
     directory: PathBuf,
-    kept: Mutex<BTreeMap<u64, Arc<Mark>>>,
+    states: Mutex<BTreeMap<u64, Arc<Mark>>>,
 }
 
 /// One kept state. Once it is unwanted, its files are removed when the last reader drops it.
@@ -44,7 +47,7 @@ impl Drop for Mark {
         if self.unwanted.load(Ordering::Acquire)
             && let Err(fault) = remove(&self.path)
         {
-            // Tried again when the store opens, or keeps this index again.
+            // Removal is retried when the store opens, or when it keeps this index again.
             tracing::warn!(%fault, "a kept state could not be removed");
         }
     }
@@ -64,8 +67,9 @@ fn remove(path: &Path) -> Result<(), StoreFault> {
     std::fs::remove_dir_all(&part).map_err(file("removing a kept state"))
 }
 
-/// Whether a directory is unfinished, from us or from RocksDB, which creates checkpoints under a longer name.
-fn is_part(path: &Path) -> bool {
+/// Returns whether a directory is unfinished. It may be ours or from RocksDB, which creates checkpoints under a longer
+/// name.
+fn is_partial(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     name.split_once('.').is_some_and(|(_, rest)| rest.starts_with(PART))
 }
@@ -87,8 +91,8 @@ fn open(path: PathBuf) -> Result<Arc<Mark>, StoreFault> {
 impl Marks {
     pub(crate) fn open(store: &Path) -> Result<Self, StoreFault> {
         let directory = store.join(MARKS);
-        make_durably(&directory)?;
-        let mut kept = BTreeMap::new();
+        create_dir_durably(&directory)?;
+        let mut states = BTreeMap::new();
         for entry in std::fs::read_dir(&directory).map_err(file("reading a directory"))? {
             let path = entry.map_err(file("reading a directory"))?.path();
             let index = path
@@ -97,9 +101,9 @@ impl Marks {
                 .and_then(|name| name.parse::<u64>().ok());
             match index {
                 Some(index) => {
-                    kept.insert(index, open(path)?);
+                    states.insert(index, open(path)?);
                 }
-                None if is_part(&path) => {
+                None if is_partial(&path) => {
                     std::fs::remove_dir_all(&path).map_err(file("removing an unfinished kept state"))?;
                 }
                 None => {}
@@ -107,13 +111,13 @@ impl Marks {
         }
         Ok(Self {
             directory,
-            kept: Mutex::new(kept),
+            states: Mutex::new(states),
         })
     }
 
     pub(crate) fn freeze(&self, db: &DB, index: u64) -> Result<Arc<dyn Read>, StoreFault> {
-        let mut kept = lock(&self.kept);
-        if let Some(mark) = kept.get(&index) {
+        let mut states = lock(&self.states);
+        if let Some(mark) = states.get(&index) {
             return Ok(Arc::clone(mark) as Arc<dyn Read>);
         }
         let path = self.directory.join(index.to_string());
@@ -130,26 +134,26 @@ impl Marks {
         std::fs::rename(&part, &path).map_err(file("keeping a state"))?;
         sync_directory(&self.directory)?;
         let mark = open(path)?;
-        kept.insert(index, Arc::clone(&mark));
+        states.insert(index, Arc::clone(&mark));
         Ok(mark)
     }
 
     pub(crate) fn all(&self) -> Vec<RetainedState> {
-        lock(&self.kept)
+        lock(&self.states)
             .iter()
             .map(|(index, mark)| (*index, Arc::clone(mark) as Arc<dyn Read>))
             .collect()
     }
 
-    pub(crate) fn add_held(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
-        lock(&self.kept).values().try_for_each(|mark| add_held(&mark.db, held))
+    pub(crate) fn add_memory_usage(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
+        lock(&self.states).values().try_for_each(|mark| add_memory_usage(&mark.db, held))
     }
 
     pub(crate) fn forget(&self, upto: u64, except: &[u64]) {
-        let mut kept = lock(&self.kept);
-        let old = kept.keys().copied().filter(|index| *index <= upto);
+        let mut states = lock(&self.states);
+        let old = states.keys().copied().filter(|index| *index <= upto);
         let unwanted: Vec<u64> = old.filter(|index| !except.contains(index)).collect();
-        for mark in unwanted.iter().filter_map(|index| kept.remove(index)) {
+        for mark in unwanted.iter().filter_map(|index| states.remove(index)) {
             mark.unwanted.store(true, Ordering::Release);
         }
     }
@@ -194,15 +198,15 @@ mod tests {
             db.put_cf(state, number.to_be_bytes(), [7; 1024]).unwrap();
         }
         let mut held = MemoryUsage::default();
-        add_held(&db, &mut held).unwrap();
+        add_memory_usage(&db, &mut held).unwrap();
         assert!(held.memtables > 0 && held.cache < BLOCK_CACHE_BYTES as u64, "{held:?}");
         let marks = Marks::open(folder.path()).unwrap();
         marks.freeze(&db, 1).unwrap();
-        let mark = Arc::clone(&lock(&marks.kept)[&1]);
+        let mark = Arc::clone(&lock(&marks.states)[&1]);
         let read = mark.scan(Space::State, &[], &[0xff], usize::MAX, usize::MAX).unwrap();
         assert_eq!(read.len(), 16 * 1024);
         let mut held = MemoryUsage::default();
-        marks.add_held(&mut held).unwrap();
+        marks.add_memory_usage(&mut held).unwrap();
         // Blocks in use do not count towards the limit.
         assert!(held.cache <= 2 * FROZEN_CACHE_BYTES as u64, "{held:?}");
         assert!(held.readers > 0, "{held:?}");

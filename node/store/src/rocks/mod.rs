@@ -1,4 +1,4 @@
-//! RocksDB.
+//! The RocksDB storage engine.
 //!
 //! Every write goes into one write-ahead log and is visible at once; only the sync queue ([`queue`]) makes it durable.
 //! Applied batches are written without a sync: after a crash they are applied again from the log.
@@ -26,7 +26,7 @@ use crate::limits::{
     WAL_BYTES_MAX,
 };
 use fault::{io, missing};
-use folder::make_durably;
+use folder::create_dir_durably;
 use kept_state::Marks;
 use open::Database;
 use queue::SyncQueue;
@@ -45,8 +45,8 @@ pub(crate) struct RocksEngine {
 impl RocksEngine {
     pub(crate) fn open(path: &Path) -> Result<Self, StoreFault> {
         let database = path.join(DATABASE);
-        // RocksDB syncs what is in its folder, not the name of the folder itself.
-        make_durably(&database)?;
+        // RocksDB syncs the contents of its directory, but not the directory's own entry in its parent.
+        create_dir_durably(&database)?;
         let db = DB::open_cf_descriptors(&database_options(), &database, descriptors(BLOCK_CACHE_BYTES))
             .map_err(io("opening"))?;
         let db = Arc::new(Database::from(db));
@@ -60,7 +60,8 @@ impl RocksEngine {
     }
 }
 
-/// Options of the database itself. Tuned for little memory: a node's data is a few hundred megabytes.
+/// Returns the options of the database itself. They are tuned for little memory, because a node's data is a few hundred
+/// megabytes.
 pub(crate) fn database_options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -80,8 +81,8 @@ pub(crate) fn database_options() -> Options {
     options
 }
 
-/// Column families and their options, with one shared cache of `cache_bytes`: otherwise each would have its own of 32
-/// MiB.
+/// Returns the column families and their options, with one shared cache of `cache_bytes`. Otherwise each would have its
+/// own cache of 32 MiB.
 pub(crate) fn descriptors(cache_bytes: usize) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(cache_bytes);
     let spaces = Space::ALL.iter().map(|space| space.name());
@@ -112,7 +113,7 @@ pub(crate) fn family(db: &DB, space: Space) -> Result<&ColumnFamily, StoreFault>
     db.cf_handle(space.name()).ok_or_else(|| missing(space))
 }
 
-pub(crate) fn add_to(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Result<(), StoreFault> {
+pub(crate) fn add_to_batch(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Result<(), StoreFault> {
     for op in ops {
         match op {
             Op::Put { space, key, value } => batch.put_cf(family(db, *space)?, key, value),
@@ -125,24 +126,24 @@ pub(crate) fn add_to(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Result<(), 
     Ok(())
 }
 
-/// One of RocksDB's size properties for a space, in bytes.
+/// Returns one of RocksDB's size properties for a space, in bytes.
 fn size(db: &DB, space: Space, name: &CStr) -> Result<u64, StoreFault> {
     let size = db.property_int_value_cf(family(db, space)?, name);
     Ok(size.map_err(io("asking for sizes"))?.unwrap_or(0))
 }
 
-/// Adds the memory that one database uses.
-fn add_held(db: &DB, held: &mut MemoryUsage) -> Result<(), StoreFault> {
+/// Adds the memory that one database uses to `usage`.
+fn add_memory_usage(db: &DB, usage: &mut MemoryUsage) -> Result<(), StoreFault> {
     let add = |sum: &mut u64, space, name| {
         *sum = sum.saturating_add(size(db, space, name)?);
         Ok(())
     };
     for space in Space::ALL {
-        add(&mut held.memtables, space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
-        add(&mut held.readers, space, properties::ESTIMATE_TABLE_READERS_MEM)?;
+        add(&mut usage.memtables, space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
+        add(&mut usage.readers, space, properties::ESTIMATE_TABLE_READERS_MEM)?;
     }
     // All families share one cache.
-    add(&mut held.cache, Space::ALL[0], properties::BLOCK_CACHE_USAGE)
+    add(&mut usage.cache, Space::ALL[0], properties::BLOCK_CACHE_USAGE)
 }
 
 fn collect(
@@ -150,20 +151,20 @@ fn collect(
     limit: usize,
     bytes_max: usize,
 ) -> Result<Vec<Pair>, StoreFault> {
-    let mut found = Vec::new();
+    let mut collected = Vec::new();
     let mut bytes = 0usize;
     for pair in pairs.take(limit) {
         let (key, value) = pair.map_err(io("reading"))?;
-        if bytes >= bytes_max && !found.is_empty() {
+        if bytes >= bytes_max && !collected.is_empty() {
             break;
         }
         bytes = bytes.saturating_add(value.len());
-        found.push((key.into_vec(), value.into_vec()));
+        collected.push((key.into_vec(), value.into_vec()));
     }
-    Ok(found)
+    Ok(collected)
 }
 
-fn until_option(until: &[u8]) -> ReadOptions {
+fn upper_bound_options(until: &[u8]) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(until);
     options
@@ -184,14 +185,14 @@ impl Read for Database {
     ) -> Result<Vec<Pair>, StoreFault> {
         let mode = IteratorMode::From(from, Direction::Forward);
         collect(
-            self.iterator_cf_opt(family(self, space)?, until_option(until), mode),
+            self.iterator_cf_opt(family(self, space)?, upper_bound_options(until), mode),
             limit,
             bytes_max,
         )
     }
 
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault> {
-        let mut iterator = self.iterator_cf_opt(family(self, space)?, until_option(until), IteratorMode::End);
+        let mut iterator = self.iterator_cf_opt(family(self, space)?, upper_bound_options(until), IteratorMode::End);
         let pair = iterator.next().transpose().map_err(io("reading"))?;
         Ok(pair
             .filter(|(key, _)| **key >= *from)
@@ -200,12 +201,12 @@ impl Read for Database {
 }
 
 /// A snapshot of the database.
-struct AsOf<'a> {
+struct DbSnapshot<'a> {
     db: &'a DB,
     snapshot: rocksdb::Snapshot<'a>,
 }
 
-impl Read for AsOf<'_> {
+impl Read for DbSnapshot<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.snapshot
             .get_cf(family(self.db, space)?, key)
@@ -223,7 +224,7 @@ impl Read for AsOf<'_> {
         let mode = IteratorMode::From(from, Direction::Forward);
         let family = family(self.db, space)?;
         collect(
-            self.snapshot.iterator_cf_opt(family, until_option(until), mode),
+            self.snapshot.iterator_cf_opt(family, upper_bound_options(until), mode),
             limit,
             bytes_max,
         )
@@ -233,7 +234,7 @@ impl Read for AsOf<'_> {
         let family = family(self.db, space)?;
         let mut iterator = self
             .snapshot
-            .iterator_cf_opt(family, until_option(until), IteratorMode::End);
+            .iterator_cf_opt(family, upper_bound_options(until), IteratorMode::End);
         let pair = iterator.next().transpose().map_err(io("reading"))?;
         Ok(pair
             .filter(|(key, _)| **key >= *from)
@@ -262,7 +263,7 @@ impl Read for RocksEngine {
     }
 }
 
-/// Bytes free on the disk of `path`.
+/// Returns the free space on the disk of `path`, in bytes.
 ///
 /// # Errors
 /// [`StoreFault::Io`].
@@ -276,7 +277,7 @@ pub fn free_bytes(path: &Path) -> Result<u64, StoreFault> {
 
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Box<dyn Read + '_> {
-        Box::new(AsOf {
+        Box::new(DbSnapshot {
             db: &self.db,
             snapshot: self.db.snapshot(),
         })
@@ -285,7 +286,7 @@ impl Engine for RocksEngine {
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
         self.queue.healthy()?;
         let mut batch = WriteBatch::default();
-        add_to(&mut batch, &self.db, &ops)?;
+        add_to_batch(&mut batch, &self.db, &ops)?;
         self.db.write(batch).map_err(io("writing"))
     }
 
@@ -328,10 +329,10 @@ impl Engine for RocksEngine {
     }
 
     fn held(&self) -> Result<MemoryUsage, StoreFault> {
-        let mut held = MemoryUsage::default();
-        add_held(&self.db, &mut held)?;
-        self.marks.add_held(&mut held)?;
-        Ok(held)
+        let mut usage = MemoryUsage::default();
+        add_memory_usage(&self.db, &mut usage)?;
+        self.marks.add_memory_usage(&mut usage)?;
+        Ok(usage)
     }
 
     fn syncs(&self) -> u64 {
@@ -362,7 +363,7 @@ mod tests {
         }
         db.flush_cf(state).unwrap();
         let mut held = MemoryUsage::default();
-        add_held(&db, &mut held).unwrap();
+        add_memory_usage(&db, &mut held).unwrap();
         assert!(held.readers > 0, "{held:?}");
         assert!(held.readers < RECORDS * BYTES / 200, "{held:?}");
     }

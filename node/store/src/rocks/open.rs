@@ -11,20 +11,22 @@ use rocksdb::DB;
 
 use crate::sync::lock;
 
+/// The number of open databases.
 static OPEN: Mutex<usize> = Mutex::new(0);
+/// Signals whenever a database has closed.
 static CLOSED: Condvar = Condvar::new();
 
 /// An open database.
 pub(super) struct Database {
-    // Dropped first: only then it counts as closed.
+    // This field is dropped first, so that the database counts as closed only after it has closed.
     db: DB,
-    _counted: Counted,
+    _counted: OpenCountGuard,
 }
 
 impl From<DB> for Database {
     fn from(db: DB) -> Self {
         *lock(&OPEN) += 1;
-        Self { db, _counted: Counted }
+        Self { db, _counted: OpenCountGuard }
     }
 }
 
@@ -36,9 +38,10 @@ impl Deref for Database {
     }
 }
 
-struct Counted;
+/// Decrements the number of open databases when it is dropped.
+struct OpenCountGuard;
 
-impl Drop for Counted {
+impl Drop for OpenCountGuard {
     fn drop(&mut self) {
         let mut open = lock(&OPEN);
         *open = open.saturating_sub(1);
@@ -46,7 +49,8 @@ impl Drop for Counted {
     }
 }
 
-/// Waits until no store is open in this process, which is about to exit; `false` if one is still open after `within`.
+/// Waits until no store is open in this process, which is about to exit. Returns `false` if one is still open after
+/// `within`.
 #[must_use]
 pub fn all_closed(within: Duration) -> bool {
     let waited = CLOSED.wait_timeout_while(lock(&OPEN), within, |open| *open > 0);

@@ -22,12 +22,14 @@ use crate::sync::lock;
 /// How long a submission that is [`Durability::SyncedSoon`] waits for a sync to share.
 const SYNC_DELAY_MAX: Duration = Duration::from_millis(20);
 
+/// One caller's atomic write, and the callback that receives its result.
 struct Submission {
     ops: Vec<Op>,
     durability: Durability,
     done: Done,
 }
 
+/// The queue to the thread that writes and syncs submissions in groups.
 pub(crate) struct SyncQueue {
     /// `None` while the queue is being dropped: closing the channel ends the thread.
     sender: Mutex<Option<Sender<Submission>>>,
@@ -35,6 +37,7 @@ pub(crate) struct SyncQueue {
     state: Arc<State>,
 }
 
+/// The state that the queue shares with its thread.
 struct State {
     db: Arc<Database>,
     syncs: AtomicU64,
@@ -43,6 +46,7 @@ struct State {
 }
 
 impl State {
+    /// Fails if an earlier write or sync has failed.
     fn healthy(&self) -> Result<(), StoreFault> {
         if self.failed.load(Ordering::Acquire) {
             Err(StoreFault::Stopped)
@@ -77,7 +81,7 @@ impl State {
         }
         let mut batch = rocksdb::WriteBatch::default();
         for submission in group {
-            super::add_to(&mut batch, &self.db, &submission.ops)?;
+            super::add_to_batch(&mut batch, &self.db, &submission.ops)?;
         }
         self.db.write(batch).map_err(io("writing"))
     }
@@ -108,11 +112,11 @@ impl SyncQueue {
 
     pub(crate) fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
         let submission = Submission { ops, durability, done };
-        let refused = match &*lock(&self.sender) {
+        let unsent = match &*lock(&self.sender) {
             Some(sender) => sender.send(submission).err().map(|error| error.0),
             None => Some(submission),
         };
-        if let Some(submission) = refused {
+        if let Some(submission) = unsent {
             (submission.done)(Err(StoreFault::Stopped));
         }
     }
