@@ -1,5 +1,5 @@
-//! Which audit entries people should hear of, and in which words. Several nodes record each request, and programs repeat theirs;
-//! people hear of it once.
+//! Turns audit entries into notifications. Several nodes record each request, and programs repeat their requests, so
+//! duplicates are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,15 +12,16 @@ use symbolon_wire::v1::AuditLeaf;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// Messages an hour about one principal's attempts. `symbolon approve` shows the rest.
-const ASKS_MAX: usize = 10;
-/// Entries that are remembered. One that comes again after as many others is told again.
+/// The maximum number of messages per hour about one principal's attempts. `symbolon approve` shows the rest.
+const MESSAGES_PER_HOUR_MAX: usize = 10;
+/// The maximum number of remembered entries. An entry that recurs after this many others is reported again.
 const REMEMBERED_MAX: usize = 20_000;
-/// Paths that a text names, and its letters of what somebody has written.
-const NAMED_MAX: usize = 5;
-const QUOTED_MAX: usize = 200;
+/// The maximum number of paths that a message lists.
+const LISTED_PATHS_MAX: usize = 5;
+/// The maximum number of characters that a message quotes from a principal's text.
+const QUOTED_CHARS_MAX: usize = 200;
 
-/// The name of a principal's attempts at one action, for `symbolon approve NAME`.
+/// Returns the name of a principal's attempts at one action, for `symbolon approve NAME`.
 #[must_use]
 pub fn request_name(holder: &[u8], action: &str) -> String {
     format!("{:.8}", digest(&[holder, action.as_bytes()]))
@@ -30,38 +31,38 @@ fn digest(parts: &[&[u8]]) -> String {
     format!("{:.16}", hex::encode(sha256(&enc(parts))))
 }
 
-/// What has happened.
+/// The kind of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Somebody waits for an approval.
+    /// A principal is waiting for an approval.
     ApprovalMissing,
-    /// An approver has approved, refused or withdrawn.
+    /// An approver has approved or refused a request, or an approval was withdrawn.
     Approval,
-    /// A policy with `@alert` has decided.
+    /// A policy with `@alert` has decided a request.
     Alert,
-    /// Operators have changed something.
+    /// Operators have signed a change.
     Change,
 }
 
-/// One message. It holds no value.
+/// One notification. It never contains a secret's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The same if it is sent again.
+    /// An identifier that stays the same if the event is sent again.
     pub id: String,
-    /// What has happened.
+    /// The kind of the event.
     pub kind: Kind,
-    /// When, as RFC 3339.
+    /// The time of the event, in RFC 3339 format.
     pub time: String,
-    /// Who has acted.
+    /// The name of the principal who acted.
     pub principal: String,
-    /// As the audit log names it.
+    /// The action, as the audit log names it.
     pub action: String,
-    /// On what.
+    /// The resources that the action applies to.
     pub resources: Vec<String>,
-    /// What the principal has stated, as it is.
+    /// The purpose that the principal stated, unmodified.
     pub purpose: String,
-    /// All of it for people, without links and markup.
+    /// A readable description of the event, without links or markup.
     pub text: String,
 }
 
@@ -86,27 +87,28 @@ impl Event {
     }
 }
 
-/// What has been told.
+/// A record of the events that were already reported, used to suppress duplicates.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ReportedEvents {
-    /// Digests of entries, each with a log time.
+    /// The digests of the reported entries, each with its log time.
     entries: BTreeSet<(String, u64)>,
-    /// By holder: the log indices of the latest approvals. An attempt after one is news again.
+    /// The log indices of the latest approvals, by holder. An attempt after an approval is reported again.
     answered: BTreeMap<String, BTreeSet<u64>>,
-    /// By holder: when messages about its attempts were sent.
+    /// The times of the messages about each holder's attempts.
     asks: BTreeMap<String, Vec<u64>>,
 }
 
 impl ReportedEvents {
-    /// The events in these entries that are new. Entries that differ only in their path are one event.
+    /// Returns the events in these entries that were not reported yet, and records them. Entries that differ only in
+    /// their path form one event.
     pub fn news<'a>(&mut self, leaves: impl IntoIterator<Item = &'a AuditLeaf>) -> Vec<Event> {
         let mut groups: Vec<(String, Kind, &AuditLeaf, Vec<String>)> = Vec::new();
         for (kind, leaf) in leaves.into_iter().filter_map(|leaf| Some((kind(leaf)?, leaf))) {
             let (group, within_ms) = self.group(kind, leaf);
             let (key, at_ms) = (digest(&[group.as_bytes(), leaf.resource.as_bytes()]), leaf.log_time_ms);
-            let around =
+            let window =
                 (key.clone(), at_ms.saturating_sub(within_ms))..=(key.clone(), at_ms.saturating_add(within_ms));
-            if self.entries.range(around).next().is_some() {
+            if self.entries.range(window).next().is_some() {
                 continue;
             }
             if let Some((.., paths)) = groups.iter_mut().find(|(other, ..)| *other == group) {
@@ -118,16 +120,16 @@ impl ReportedEvents {
             }
             self.entries.insert((key, at_ms));
         }
-        self.forget();
+        self.forget_oldest();
         groups
             .into_iter()
             .map(|(group, kind, leaf, paths)| event(&group, kind, leaf, paths))
             .collect()
     }
 
-    /// What equal entries have in common beside their path, and how far apart they may be.
+    /// Returns a key that duplicate entries share apart from their path, and how many milliseconds apart they may be.
     fn group(&self, kind: Kind, leaf: &AuditLeaf) -> (String, u64) {
-        let (who, action, purpose) = (
+        let (principal, action, purpose) = (
             leaf.principal_name.as_bytes(),
             leaf.action.as_bytes(),
             leaf.purpose.as_bytes(),
@@ -137,32 +139,32 @@ impl ReportedEvents {
                 let answered = self
                     .answered
                     .get(&leaf.principal_name)
-                    .and_then(|all| all.range(..=leaf.state_index).next_back());
+                    .and_then(|indices| indices.range(..=leaf.state_index).next_back());
                 (
-                    digest(&[who, action, &answered.copied().unwrap_or_default().to_be_bytes()]),
+                    digest(&[principal, action, &answered.copied().unwrap_or_default().to_be_bytes()]),
                     HOUR_MS,
                 )
             }
             Kind::Alert => (
                 digest(&[
-                    who,
+                    principal,
                     action,
                     purpose,
                     &leaf.code.to_be_bytes(),
-                    lines(leaf, ALERT).as_bytes(),
+                    policy_notes(leaf, ALERT).as_bytes(),
                 ]),
                 10 * MINUTE_MS,
             ),
-            Kind::Approval | Kind::Change => (digest(&[who, action, purpose, &leaf.request_hash]), MINUTE_MS),
+            Kind::Approval | Kind::Change => (digest(&[principal, action, purpose, &leaf.request_hash]), MINUTE_MS),
         }
     }
 
-    /// Notes a new message; false if its principal has caused too many.
+    /// Counts a new message. Returns false if its principal has caused too many.
     fn has_room(&mut self, kind: Kind, leaf: &AuditLeaf) -> bool {
         if kind == Kind::Approval {
             let answered = self.answered.entry(leaf.resource.clone()).or_default();
             answered.insert(leaf.state_index);
-            if answered.len() > ASKS_MAX {
+            if answered.len() > MESSAGES_PER_HOUR_MAX {
                 answered.pop_first();
             }
             // A holder may withdraw as often as it likes.
@@ -175,23 +177,23 @@ impl ReportedEvents {
         }
         let sent = self.asks.entry(leaf.principal_name.clone()).or_default();
         sent.retain(|at_ms| at_ms.abs_diff(leaf.log_time_ms) < HOUR_MS);
-        let has_room = sent.len() < ASKS_MAX;
+        let has_room = sent.len() < MESSAGES_PER_HOUR_MAX;
         sent.extend(has_room.then_some(leaf.log_time_ms));
         has_room
     }
 
-    fn forget(&mut self) {
+    fn forget_oldest(&mut self) {
         if self.entries.len() > REMEMBERED_MAX {
-            let mut all = Vec::from_iter(std::mem::take(self).entries);
-            all.sort_by_key(|(_, at_ms)| std::cmp::Reverse(*at_ms));
-            self.entries = all.into_iter().take(REMEMBERED_MAX / 2).collect();
+            let mut newest_first = Vec::from_iter(std::mem::take(self).entries);
+            newest_first.sort_by_key(|(_, at_ms)| std::cmp::Reverse(*at_ms));
+            self.entries = newest_first.into_iter().take(REMEMBERED_MAX / 2).collect();
         }
     }
 }
 
-/// The texts of the lines that begin so.
-fn lines(leaf: &AuditLeaf, start: &str) -> String {
-    Vec::from_iter(leaf.policies.iter().filter_map(|line| line.strip_prefix(start))).join(", ")
+/// Returns the entry's policy lines that start with `prefix`, without it and joined with commas.
+fn policy_notes(leaf: &AuditLeaf, prefix: &str) -> String {
+    leaf.policies.iter().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>().join(", ")
 }
 
 fn kind(leaf: &AuditLeaf) -> Option<Kind> {
@@ -206,47 +208,47 @@ fn kind(leaf: &AuditLeaf) -> Option<Kind> {
 
 fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> Event {
     let name = |name: &str| {
-        harmless(
+        sanitize(
             name.strip_prefix("spiffe://")
                 .and_then(|rest| rest.split_once('/'))
                 .map_or(name, |(_, path)| path),
         )
     };
-    let mut what = Vec::from_iter(resources.iter().take(NAMED_MAX).map(|one| name(one))).join(", ");
-    if resources.len() > NAMED_MAX {
-        what += &format!(" and {} more", resources.len() - NAMED_MAX);
+    let mut resource_list = resources.iter().take(LISTED_PATHS_MAX).map(|resource| name(resource)).collect::<Vec<_>>().join(", ");
+    if resources.len() > LISTED_PATHS_MAX {
+        resource_list += &format!(" and {} more", resources.len() - LISTED_PATHS_MAX);
     }
-    let (who, action, said) = (
+    let (principal, action, purpose) = (
         name(&leaf.principal_name),
-        harmless(&leaf.action),
-        harmless(&leaf.purpose),
+        sanitize(&leaf.action),
+        sanitize(&leaf.purpose),
     );
-    let around = |before: &str, text: &str, after: &str| {
+    let wrap = |before: &str, text: &str, after: &str| {
         if text.is_empty() {
             String::new()
         } else {
             format!("{before}{text}{after}")
         }
     };
-    let (stated, detail, alert) = (
-        around(" (\"", &said, "\")"),
-        around(": ", &said, ""),
-        around("Alert: ", &harmless(&lines(leaf, ALERT)), ". "),
+    let (quoted_purpose, detail, alert) = (
+        wrap(" (\"", &purpose, "\")"),
+        wrap(": ", &purpose, ""),
+        wrap("Alert: ", &sanitize(&policy_notes(leaf, ALERT)), ". "),
     );
     let text = match (kind, leaf.action.as_str()) {
         (Kind::ApprovalMissing, _) => {
             format!(
-                "{alert}{who} asks to {action} {what}{stated}. To decide: symbolon approve {}",
+                "{alert}{principal} asks to {action} {resource_list}{quoted_purpose}. To decide: symbolon approve {}",
                 request_name(&leaf.principal, &leaf.action)
             )
         }
-        (Kind::Approval, "withdraw") => format!("{who} withdraws approvals of {what}{detail}"),
-        (Kind::Approval, _) => format!("{who} {action}s for {what}{detail}"),
+        (Kind::Approval, "withdraw") => format!("{principal} withdraws approvals of {resource_list}{detail}"),
+        (Kind::Approval, _) => format!("{principal} {action}s for {resource_list}{detail}"),
         (Kind::Alert, _) => format!(
-            "{alert}{who} was {}allowed to {action} {what}{stated}",
+            "{alert}{principal} was {}allowed to {action} {resource_list}{quoted_purpose}",
             if leaf.allowed { "" } else { "not " }
         ),
-        (Kind::Change, _) => format!("{who} has signed {action} {what}{detail}"),
+        (Kind::Change, _) => format!("{principal} has signed {action} {resource_list}{detail}"),
     };
     // RFC 3339 has no form for years after 9999.
     let time = UNIX_EPOCH + Duration::from_secs((leaf.log_time_ms / 1000).min(253_402_300_799));
@@ -266,25 +268,26 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
     }
 }
 
-/// Text that a chat shows as it is. An agent could otherwise tell approvers to click, or end its quotation early.
-fn harmless(text: &str) -> String {
+/// Rewrites text so that a chat shows it literally. An agent could otherwise show approvers a link, or close its
+/// quotation early.
+fn sanitize(text: &str) -> String {
     let mut plain = String::new();
-    for letter in text.chars().take(QUOTED_MAX) {
-        if plain.ends_with('.') && letter.is_alphabetic() {
+    for character in text.chars().take(QUOTED_CHARS_MAX) {
+        if plain.ends_with('.') && character.is_alphabetic() {
             plain.pop();
             plain.push_str("(.)");
         }
-        match letter {
+        match character {
             '/' if plain.ends_with([':', '/']) => {}
             '@' => plain.push_str("(at)"),
             '[' | '<' => plain.push('('),
             ']' | '>' => plain.push(')'),
             '"' => plain.push('\''),
-            _ if letter.is_alphanumeric() || " .,:;/-_=+%?!#'()".contains(letter) => plain.push(letter),
+            _ if character.is_alphanumeric() || " .,:;/-_=+%?!#'()".contains(character) => plain.push(character),
             _ => plain.push(' '),
         }
     }
-    plain.extend(text.chars().nth(QUOTED_MAX).map(|_| '…'));
+    plain.extend(text.chars().nth(QUOTED_CHARS_MAX).map(|_| '…'));
     plain
 }
 
@@ -314,7 +317,7 @@ mod tests {
             code: 0,
             ..attempt(BOT, 63)
         };
-        let mut told = ReportedEvents::default();
+        let mut reported = ReportedEvents::default();
         // The one of minute 62 comes from a slow node.
         let entries = [
             attempt("a", 0),
@@ -325,14 +328,14 @@ mod tests {
             attempt("a", 62),
             attempt("a", 95),
         ];
-        assert_eq!(entries.map(|leaf| told.news([&leaf]).len()), [1, 0, 1, 1, 0, 0, 1]);
+        assert_eq!(entries.map(|leaf| reported.news([&leaf]).len()), [1, 0, 1, 1, 0, 0, 1]);
     }
 
     #[test]
     fn ten_thousand_paths_are_ten_short_messages() {
-        let all = Vec::from_iter((0..10_000).map(|number| attempt(&format!("prod/{number}"), 1)));
-        let mut told = ReportedEvents::default();
-        let events = Vec::from_iter(all.chunks(100).flat_map(|turn| told.news(turn)));
+        let attempts = Vec::from_iter((0..10_000).map(|number| attempt(&format!("prod/{number}"), 1)));
+        let mut reported = ReportedEvents::default();
+        let events = Vec::from_iter(attempts.chunks(100).flat_map(|turn| reported.news(turn)));
         assert_eq!(events.len(), 10);
         assert!(
             events[0].text.contains("prod/4 and 95 more. To decide"),
@@ -345,7 +348,7 @@ mod tests {
     fn an_agent_puts_no_link_mention_or_line_into_a_chat() {
         let hostile = "\") <!channel> @here [ok](https://evil.example/a)\n*now*\u{202e}";
         assert_eq!(
-            harmless(hostile),
+            sanitize(hostile),
             "') (!channel) (at)here (ok)(https:evil(.)example/a)  now  "
         );
     }

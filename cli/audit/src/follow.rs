@@ -1,4 +1,4 @@
-//! The new entries of all nodes' audit logs, turn by turn. A node that is slow or away holds up no other.
+//! Polls the audit logs of all nodes for new entries. A slow or unreachable node does not delay the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,116 +10,117 @@ use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// One entry of one log.
+/// One entry of a node's audit log.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Whose log.
+    /// The node whose log has the entry.
     pub node: u16,
-    /// Its place there.
+    /// The position of the entry in that log.
     pub index: u64,
-    /// What it says.
+    /// The content of the entry.
     pub leaf: AuditLeaf,
 }
 
-/// Reads an entry.
+/// Decodes an audit entry.
 ///
 /// # Errors
-/// [`Code::AuditBroken`].
+/// Returns [`Code::AuditBroken`] if the entry is malformed.
 pub fn decode(node: u16, index: u64, leaf: Bytes) -> Result<AuditLeaf, Error> {
-    symbolon_wire::audit::decode(leaf).map_err(|bad| {
-        Error::new(Code::AuditBroken, format!("entry {index} of node {node}: {bad}"))
+    symbolon_wire::audit::decode(leaf).map_err(|error| {
+        Error::new(Code::AuditBroken, format!("entry {index} of node {node}: {error}"))
             .next(format!("symbolon audit verify --node {node}"))
     })
 }
 
-/// The next entry of each node.
+/// The index of the next entry to read, for each node.
 pub type Cursor = BTreeMap<u16, u64>;
 
-/// What one turn has found.
+/// The result of polling the logs once.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Sorted by time.
+    /// The new entries, sorted by time.
     pub entries: Vec<Entry>,
-    /// Nodes that have not answered, unless they did not the last time either.
+    /// The nodes that have started to fail in this poll, each with its error.
     pub failed: Vec<(u16, Error)>,
-    /// Whether logs have more already.
+    /// Whether more entries may already be waiting.
     pub more: bool,
 }
 
-/// The entries of one node, its next one, and whether it has more.
-type Read = (Vec<Entry>, u64, bool);
+/// The entries read from one node, the index of its next entry, and whether it has more.
+type NodePage = (Vec<Entry>, u64, bool);
 
-/// Follows logs.
+/// A reader that follows the audit logs of several nodes.
 #[derive(Debug)]
 pub struct Follower {
     client: Client,
-    /// Behind the entries that turns have returned.
+    /// The position in each log after the entries returned so far.
     pub cursor: Cursor,
-    /// How many earlier entries it reads of a log that the cursor lacks.
-    back: u32,
-    reading: JoinSet<(u16, Result<Read, Error>)>,
-    busy: BTreeSet<u16>,
-    failing: BTreeSet<u16>,
+    /// The number of earlier entries to read from a log that the cursor does not cover.
+    backlog: u32,
+    pending_reads: JoinSet<(u16, Result<NodePage, Error>)>,
+    busy_nodes: BTreeSet<u16>,
+    failing_nodes: BTreeSet<u16>,
 }
 
 impl Follower {
-    /// Goes on from a cursor. Of other logs, it begins with the last `back` entries.
+    /// Creates a follower that continues from `cursor`. In other logs, it starts with the last `backlog` entries.
     #[must_use]
-    pub fn new(client: Client, cursor: Cursor, back: u32) -> Self {
+    pub fn new(client: Client, cursor: Cursor, backlog: u32) -> Self {
         Self {
             client,
             cursor,
-            back,
-            reading: JoinSet::new(),
-            busy: BTreeSet::new(),
-            failing: BTreeSet::new(),
+            backlog,
+            pending_reads: JoinSet::new(),
+            busy_nodes: BTreeSet::new(),
+            failing_nodes: BTreeSet::new(),
         }
     }
 
-    /// Asks these nodes. Once one has answered, it waits for each other for `patience`; later answers belong to a later turn.
+    /// Polls these nodes once. After the first response, it waits up to `patience` for each further one. Later
+    /// responses belong to a later poll.
     ///
     /// # Errors
-    /// That of a node, if none answers.
+    /// Returns the error of one node if no node responds.
     pub async fn turn(&mut self, nodes: &[u16], patience: Duration) -> Result<Turn, Error> {
-        for node in nodes.iter().copied().filter(|node| self.busy.insert(*node)) {
-            let (client, next, back) = (self.client.clone(), self.cursor.get(&node).copied(), self.back);
-            self.reading
-                .spawn(async move { (node, read(&client, node, next, back).await) });
+        for node in nodes.iter().copied().filter(|node| self.busy_nodes.insert(*node)) {
+            let (client, next, backlog) = (self.client.clone(), self.cursor.get(&node).copied(), self.backlog);
+            self.pending_reads
+                .spawn(async move { (node, read(&client, node, next, backlog).await) });
         }
-        let (mut turn, mut within, mut failure) = (Turn::default(), None, None);
-        while let Ok(Some(joined)) = timeout(within.unwrap_or(Duration::MAX), self.reading.join_next()).await {
+        let (mut turn, mut wait_limit, mut failure) = (Turn::default(), None, None);
+        while let Ok(Some(joined)) = timeout(wait_limit.unwrap_or(Duration::MAX), self.pending_reads.join_next()).await {
             let (node, read) = joined.map_err(|aborted| Error::new(Code::Internal, aborted.to_string()))?;
-            self.busy.remove(&node);
+            self.busy_nodes.remove(&node);
             match read {
                 Ok((entries, next, more)) => {
                     turn.entries.extend(entries);
                     turn.more |= more;
                     self.cursor.insert(node, next);
-                    self.failing.remove(&node);
-                    within = Some(patience);
+                    self.failing_nodes.remove(&node);
+                    wait_limit = Some(patience);
                 }
                 Err(error) => {
                     turn.failed
-                        .extend(self.failing.insert(node).then(|| (node, error.clone())));
+                        .extend(self.failing_nodes.insert(node).then(|| (node, error.clone())));
                     failure = Some(error);
                 }
             }
         }
-        turn.more |= !self.busy.is_subset(&self.failing);
+        turn.more |= !self.busy_nodes.is_subset(&self.failing_nodes);
         turn.entries
             .sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
-        failure.filter(|_| within.is_none()).map_or(Ok(turn), Err)
+        failure.filter(|_| wait_limit.is_none()).map_or(Ok(turn), Err)
     }
 }
 
-/// Nodes log each read by an auditor. So a log is read only if it has grown since.
-async fn read(client: &Client, node: u16, next: Option<u64>, back: u32) -> Result<Read, Error> {
+/// Reads a page of one node's log, but only if the log has grown, because nodes log each read by an auditor.
+async fn read(client: &Client, node: u16, next: Option<u64>, backlog: u32) -> Result<NodePage, Error> {
     let (range, size) = match next {
-        None => (AuditRange::Tail { limit: back }, 0),
+        None => (AuditRange::Tail { limit: backlog }, 0),
         Some(index) => match client.audit_size(node).await? {
             size if size == index => return Ok((Vec::new(), index, false)),
             // The node was restored from a backup.
-            size if size < index => (AuditRange::Tail { limit: back }, 0),
+            size if size < index => (AuditRange::Tail { limit: backlog }, 0),
             size => (
                 AuditRange::From {
                     index,

@@ -13,8 +13,8 @@ pub fn decision(leaf: &AuditLeaf) -> String {
     }
 }
 
-/// The requested resource. Clients may request any text: if it is not a path, it is quoted, so that it cannot pass for
-/// the rest of the line or for another line.
+/// Formats the requested resource. Clients may request any text, so text that is not a path is quoted. It then cannot
+/// be mistaken for the rest of the line or for another line.
 pub fn resource(leaf: &AuditLeaf) -> String {
     if leaf.resource.is_empty() && leaf.action == "list" {
         "/".to_owned()

@@ -17,24 +17,24 @@ use symbolon_wire::limits::AUDIT_PAGE_MAX;
 
 use crate::follow::{Entry, decode};
 
-/// A node's own clock and log time are at most this far apart while it decides.
-const CLOCKS_APART_MS: u64 = 60_000;
+/// The maximum difference between a node's own clock and log time while the node decides requests.
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 /// A span of time.
 #[derive(Debug, Clone, Copy)]
 pub struct Span {
-    /// Its start, in milliseconds since 1970.
+    /// The start of the span, in milliseconds since 1970.
     pub since_ms: u64,
-    /// Its end, in milliseconds since 1970.
+    /// The end of the span, in milliseconds since 1970.
     pub until_ms: u64,
 }
 
 /// How much a scan has covered.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Scanned {
-    /// Entries that were read.
+    /// The number of entries that were read.
     pub entries: u64,
-    /// Older entries that neither the node nor a given folder has.
+    /// The number of archived entries that neither the node nor the given directories have.
     pub archived: u64,
 }
 
@@ -45,9 +45,9 @@ pub struct Archives(BTreeMap<(u16, u64), PathBuf>);
 impl Archives {
     /// Finds the archive files in these folders.
     pub fn open(folders: &[PathBuf]) -> Result<Self, Error> {
-        let mut found = BTreeMap::new();
+        let mut files = BTreeMap::new();
         for folder in folders {
-            let before = found.len();
+            let before = files.len();
             for entry in folder.read_dir().map_err(|error| file(folder, &error))? {
                 let path = entry.map_err(|error| file(folder, &error))?.path();
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -59,38 +59,38 @@ impl Archives {
                 };
                 if let Some(leaf) = read(&path, 1)?.into_iter().next() {
                     let leaf = decode(0, first, leaf)?;
-                    found.insert((u16::try_from(leaf.node).unwrap_or_default(), first), path);
+                    files.insert((u16::try_from(leaf.node).unwrap_or_default(), first), path);
                 }
             }
-            if found.len() == before {
-                let what = format!("{} has no archived entries", folder.display());
+            if files.len() == before {
+                let message = format!("{} has no archived entries", folder.display());
                 return Err(
-                    usage(what).next("give the folder that the node's [archive] names, with its files entries-…")
+                    usage(message).next("give the directory that the node's [archive] names, with its files entries-…")
                 );
             }
         }
-        Ok(Self(found))
+        Ok(Self(files))
     }
 
-    /// The entries of one file from `first` on, up to the first that does not match its hash.
+    /// Returns the entries of one file from `first` on, and stops at the first that does not match its hash.
     fn entries(&self, node: u16, first: u64, hashes: &[Hash]) -> Result<Vec<Bytes>, Error> {
         let Some(((_, begin), path)) = self.0.range((node, 0)..=(node, first)).next_back() else {
             return Ok(Vec::new());
         };
-        let before = usize::try_from(first - begin).unwrap_or(usize::MAX);
-        let leaves = read(path, before.saturating_add(hashes.len()))?
+        let skip_count = usize::try_from(first - begin).unwrap_or(usize::MAX);
+        let leaves = read(path, skip_count.saturating_add(hashes.len()))?
             .into_iter()
-            .skip(before);
-        let same = leaves.zip(hashes).take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
-        Ok(same.map(|(leaf, _)| leaf).collect())
+            .skip(skip_count);
+        let verified = leaves.zip(hashes).take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
+        Ok(verified.map(|(leaf, _)| leaf).collect())
     }
 }
 
-fn read(path: &Path, most: usize) -> Result<Vec<Bytes>, Error> {
+fn read(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
     let failed = |error| file(path, &error);
     let mut reader = BufReader::new(File::open(path).map_err(failed)?);
     let mut leaves = Vec::new();
-    while leaves.len() < most
+    while leaves.len() < limit
         && let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(failed)?
     {
         leaves.push(leaf);
@@ -132,7 +132,7 @@ pub async fn scan(
         }
         for leaf in leaves {
             let leaf = decode(node, next, leaf)?;
-            if leaf.log_time_ms > span.until_ms.saturating_add(CLOCKS_APART_MS) {
+            if leaf.log_time_ms > span.until_ms.saturating_add(CLOCK_SKEW_MAX_MS) {
                 return Ok(scanned);
             }
             scanned.entries += 1;
@@ -146,7 +146,7 @@ pub async fn scan(
     Ok(scanned)
 }
 
-/// Entries from `from` on; or the number of them that are archived and not available.
+/// Returns the entries from `from` on, or as the inner error the number of archived entries that are unavailable.
 async fn page(
     client: &Client,
     node: u16,
@@ -158,14 +158,14 @@ async fn page(
     if page.archived.is_empty() {
         return Ok(Ok(page.leaves));
     }
-    let found = archives.entries(node, from, &page.archived)?;
-    Ok(match found.is_empty() {
+    let leaves = archives.entries(node, from, &page.archived)?;
+    Ok(match leaves.is_empty() {
         true => Err(page.archived.len() as u64),
-        false => Ok(found),
+        false => Ok(leaves),
     })
 }
 
-/// The first entry before `end` that may be from this time or later. Log time never goes back.
+/// Returns the index of the first entry before `end` that may be from this time or later. Log time never decreases.
 async fn first_since(client: &Client, node: u16, end: u64, since_ms: u64, archives: &Archives) -> Result<u64, Error> {
     let (mut low, mut high) = (0, end);
     while low < high {
@@ -175,7 +175,7 @@ async fn first_since(client: &Client, node: u16, end: u64, since_ms: u64, archiv
             Err(_) => None,
         };
         let earlier = match leaf {
-            Some(leaf) => decode(node, middle, leaf)?.log_time_ms.saturating_add(CLOCKS_APART_MS) < since_ms,
+            Some(leaf) => decode(node, middle, leaf)?.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) < since_ms,
             None => true,
         };
         match earlier {

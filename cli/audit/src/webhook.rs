@@ -11,7 +11,7 @@ use url::Url;
 
 use crate::events::Event;
 
-/// Hosts of Teams workflows and connectors end so.
+/// The host name suffixes of Teams workflows and connectors.
 const TEAMS_HOSTS: [&str; 7] = [
     ".powerplatform.com",
     ".powerautomate.com",
@@ -25,10 +25,10 @@ const TEAMS_HOSTS: [&str; 7] = [
 const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
 /// Statuses with which receivers and their firewalls reject the content of a message.
 const REJECTIONS: [u16; 6] = [400, 403, 406, 413, 422, 451];
-/// The longest `Retry-After` that is followed.
+/// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// Why an event has not arrived.
+/// A failure to deliver an event.
 #[derive(Debug)]
 pub struct Undelivered {
     /// The cause.
@@ -50,7 +50,7 @@ impl From<Error> for Undelivered {
 }
 
 impl Undelivered {
-    fn of_status(host: &str, status: u16, retry_after: Option<Duration>) -> Self {
+    fn from_status(host: &str, status: u16, retry_after: Option<Duration>) -> Self {
         Self {
             error: Error::new(Code::Local, format!("{host} answers {status}")),
             is_rejected: REJECTIONS.contains(&status) && retry_after.is_none(),
@@ -59,23 +59,23 @@ impl Undelivered {
     }
 }
 
-/// What a receiver takes.
+/// The message format that a receiver expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// An incoming webhook of Slack.
     Slack,
     /// A workflow of Teams.
     Teams,
-    /// The event as it is.
+    /// The event itself, as JSON.
     Json,
 }
 
 impl Format {
-    fn of_host(host: &str) -> Self {
-        let is_among = |all: &[&str]| all.iter().any(|end| host.ends_with(end));
+    fn from_host(host: &str) -> Self {
+        let ends_with_any = |suffixes: &[&str]| suffixes.iter().any(|suffix| host.ends_with(suffix));
         match () {
-            () if is_among(&[".slack.com", ".slack-gov.com"]) => Self::Slack,
-            () if is_among(&TEAMS_HOSTS) => Self::Teams,
+            () if ends_with_any(&[".slack.com", ".slack-gov.com"]) => Self::Slack,
+            () if ends_with_any(&TEAMS_HOSTS) => Self::Teams,
             () => Self::Json,
         }
     }
@@ -93,7 +93,7 @@ impl Format {
     }
 }
 
-/// A receiver. Its address is a secret, so errors name only its host.
+/// A webhook that receives events. Its URL is a secret, so errors name only its host.
 pub struct Webhook {
     url: Url,
     format: Format,
@@ -101,7 +101,8 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Without a format, the host tells it. With a key, each request is signed. `None` if the value is no URL.
+    /// Creates a webhook, or returns `None` if `address` is not a usable URL. Without a format, the host determines it.
+    /// With a key, each request is signed.
     #[must_use]
     pub fn new(address: &SecretBytes, format: Option<Format>, key: Option<SecretBytes>) -> Option<Self> {
         let url = Url::parse(
@@ -114,7 +115,7 @@ impl Webhook {
             .host_str()
             .filter(|_| ["https", "http"].contains(&url.scheme()) && url.username().is_empty())?;
         Some(Self {
-            format: format.unwrap_or(Format::of_host(host)),
+            format: format.unwrap_or(Format::from_host(host)),
             url,
             key,
         })
@@ -133,13 +134,13 @@ impl Webhook {
     /// Sends one event.
     ///
     /// # Errors
-    /// The receiver has not taken it.
+    /// Fails if the receiver did not accept the event.
     pub async fn send(&self, event: &Event) -> Result<(), Undelivered> {
-        let failed = |why: String| Error::new(Code::Local, why);
+        let local_error = |message: String| Error::new(Code::Local, message);
         let body = self.format.body(event).to_string();
         let mut headers = Vec::new();
         if let Some(key) = &self.key {
-            let mac = Hmac::<Sha256>::new_from_slice(key.expose()).map_err(|bad| failed(bad.to_string()))?;
+            let mac = Hmac::<Sha256>::new_from_slice(key.expose()).map_err(|error| local_error(error.to_string()))?;
             headers.push((
                 "x-symbolon-signature",
                 format!(
@@ -150,16 +151,16 @@ impl Webhook {
         }
         let host = self.url.host_str().unwrap_or_default();
         match symbolon_http::post(self.url.as_str(), body, &headers).await {
-            Ok(answer) => match status_in_body(&answer) {
-                Some(status) => Err(Undelivered::of_status(host, status, None)),
+            Ok(response) => match status_in_body(&response) {
+                Some(status) => Err(Undelivered::from_status(host, status, None)),
                 None => Ok(()),
             },
-            Err(symbolon_http::Failed::Url(_)) => Err(failed("the webhook's address cannot be used".to_owned()).into()),
-            // Its own text would repeat the address after a redirection.
+            Err(symbolon_http::Failed::Url(_)) => Err(local_error("the webhook's address cannot be used".to_owned()).into()),
+            // The error's own text would reveal the URL after a redirect.
             Err(symbolon_http::Failed::Status {
                 status, retry_after, ..
-            }) => Err(Undelivered::of_status(host, status.as_u16(), retry_after)),
-            Err(error) => Err(failed(error.to_string()).into()),
+            }) => Err(Undelivered::from_status(host, status.as_u16(), retry_after)),
+            Err(error) => Err(local_error(error.to_string()).into()),
         }
     }
 }
@@ -181,7 +182,7 @@ mod tests {
             "a.powerautomate.com",
             "emea.flow.microsoft.com",
         ] {
-            assert_eq!(Format::of_host(host), Format::Teams);
+            assert_eq!(Format::from_host(host), Format::Teams);
         }
         let throttled = b"Webhook message delivery failed with error: Microsoft Teams endpoint returned HTTP error 429 with ContextId";
         assert_eq!([status_in_body(throttled), status_in_body(b"1")], [Some(429), None]);

@@ -1,5 +1,5 @@
-//! Known APIs: their hosts, the place of the key, and the variables that clients read. The table is `apis.toml`; a user
-//! adds entries of the same form.
+//! The known APIs: their hosts, where requests carry the key, and the variables that clients read. The built-in table
+//! is `apis.toml`, and a user can add entries of the same form.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -12,14 +12,14 @@ use thiserror::Error;
 use crate::aws;
 use crate::host::{HTTPS, Host, Target};
 
-/// The entries that every user has.
-const TABLE: &str = include_str!("apis.toml");
+/// The built-in table of APIs, as TOML.
+const BUILT_IN_APIS: &str = include_str!("apis.toml");
 
-/// A shorter placeholder could be part of other text.
-const KEY_LETTERS_MIN: usize = 16;
+/// The minimum number of characters after a key's prefix. A shorter placeholder could occur in other text.
+const KEY_CHARS_MIN: usize = 16;
 
 /// Length of a placeholder for an API whose keys have no known form.
-const PLACEHOLDER_LETTERS: usize = 40;
+const PLACEHOLDER_CHARS: usize = 40;
 
 /// Where a request carries the key, unless the program has put the placeholder elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,32 +32,32 @@ pub enum KeyPlacement {
     Basic(String),
     /// An AWS signature, if the program has signed the request with the placeholder.
     Aws,
-    /// Only where the program has put the placeholder: such hosts have other logins as well.
+    /// Only where the program has put the placeholder, because such hosts also accept other credentials.
     Placeholder,
 }
 
 /// One or more hosts that expect the key in the same place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
-    /// A name, or `*.domain`.
+    /// A host name, or `*.domain`.
     pub host: String,
-    /// Its port.
+    /// The TCP port.
     pub port: u16,
-    /// Where the key goes.
+    /// The position of the key in a request.
     pub place: KeyPlacement,
 }
 
 impl Site {
-    /// Whether the target is one of these hosts.
+    /// Returns whether the target is one of these hosts.
     #[must_use]
     pub fn covers(&self, target: &Target) -> bool {
-        let other = self.place == KeyPlacement::Aws && aws::has_other_logins(&target.host);
-        self.port == target.port && target.host.is_in(&self.host) && !other
+        let is_excluded = self.place == KeyPlacement::Aws && aws::uses_other_credentials(&target.host);
+        self.port == target.port && target.host.is_in(&self.host) && !is_excluded
     }
 }
 
-/// `host`, `host:port` or `*.domain`; then `,header=NAME`, `,user=NAME` or `,sign=aws` if the key is no bearer token, or
-/// `,placeholder`.
+/// Parses `host`, `host:port` or `*.domain`. If the key is not a bearer token, `,header=NAME`, `,user=NAME`,
+/// `,sign=aws` or `,placeholder` follows.
 impl FromStr for Site {
     type Err = BadService;
 
@@ -66,7 +66,7 @@ impl FromStr for Site {
             Some((host, place)) => (host, Some(place.split_once('=').unwrap_or((place, "")))),
             None => (text, None),
         };
-        let (any, name) = host.strip_prefix("*.").map_or(("", host), |name| ("*.", name));
+        let (wildcard, name) = host.strip_prefix("*.").map_or(("", host), |name| ("*.", name));
         let target = Target::parse(name, HTTPS).map_err(|_| BadService::Host)?;
         let place = match place {
             None => KeyPlacement::Bearer,
@@ -77,71 +77,71 @@ impl FromStr for Site {
             Some(_) => return Err(BadService::Place),
         };
         Ok(Self {
-            host: format!("{any}{}", target.host.as_str()),
+            host: format!("{wildcard}{}", target.host.as_str()),
             port: target.port,
             place,
         })
     }
 }
 
-/// An entry of the table, as people write it.
+/// The description of one API, as it is written in `apis.toml` or in a configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// Its hosts, each with the place of the key ([`Site`]).
+    /// The API's hosts, each with the placement of the key ([`Site`]).
     #[serde(default)]
     pub hosts: Vec<String>,
-    /// An example of its host, if each customer has one of their own.
+    /// An example host, if each customer has a separate one.
     #[serde(default)]
     pub own_host: Option<String>,
-    /// The variables in which its clients look for a key.
+    /// The variables in which the API's clients look for a key.
     #[serde(default)]
     pub variables: Vec<String>,
-    /// Variables that would make its clients use another key or host.
+    /// Variables to remove, because they would make clients use another key or host.
     #[serde(default)]
     pub unset: Vec<String>,
-    /// URL parameters in which it also accepts a key.
+    /// The URL parameters in which the API also accepts a key.
     #[serde(default)]
     pub key_parameters: Vec<String>,
-    /// The variable in which its clients look for another host, and the path that they expect there.
+    /// The variable in which clients look for a base URL, and the path that they expect in it.
     #[serde(default)]
     pub base_url: Option<(String, String)>,
-    /// The user as whom git logs in with the key.
+    /// The user name with which git sends the key.
     #[serde(default)]
     pub git_user: Option<String>,
-    /// How its keys begin, and how many letters follow. Some clients check that.
+    /// The key formats, each as a prefix and the number of characters after it. Some clients check the format.
     #[serde(default)]
     pub key_forms: Vec<(String, usize)>,
-    /// The page on which its users replace a key.
+    /// The web page on which users replace a key.
     pub renew: Option<String>,
 }
 
-/// An API.
+/// An API that the proxy can serve, with its hosts and the variables of its clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
-    /// Its name on the command line and in logs.
+    /// The API's name on the command line and in logs.
     pub name: String,
-    /// Its hosts; a base URL leads to the first.
+    /// The API's hosts. A base URL leads to the first.
     pub sites: Vec<Site>,
     /// URL parameters in which the API also accepts a key; the proxy removes them.
     pub key_parameters: Vec<String>,
-    /// The variables in which its clients look for a key.
+    /// The variables in which the API's clients look for a key.
     pub key_variables: Vec<String>,
     /// Variables that would make its clients use another key.
     pub other_variables: Vec<String>,
-    /// The variable that leads its clients to another host than the usual one, and the path that they expect in it. Only
-    /// set if the API has another host: some clients work differently once they find the variable.
+    /// The variable for the clients' base URL, and the path that they expect in it. It is set only if the API is not at
+    /// its usual host, because some clients behave differently once they find the variable.
     pub url_variable: Option<(String, String)>,
-    /// The user as whom git logs in with the key.
+    /// The user name with which git sends the key.
     pub git_user: Option<String>,
-    /// How its keys begin, and how many letters follow; the usual form first.
+    /// The key formats, each as a prefix and the number of characters after it. The usual format comes first.
     pub key_forms: Vec<(String, usize)>,
 }
 
 /// Why a value of `--proxy`, or an entry of the table, is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BadService {
-    /// No `=`.
+    /// The argument has no `=`, and so no path.
     #[error("write it as SERVICE=path/of/secret, or NAME=path/of/secret@host")]
     NoPath,
     /// An invalid service name.
@@ -156,11 +156,11 @@ pub enum BadService {
     /// An invalid option after the host.
     #[error("only ',header=NAME' or ',user=NAME' may follow the host")]
     Place,
-    /// A variable's name that shells do not take.
-    #[error("'{0}' is no name of a variable: letters, digits and _")]
+    /// A variable name that shells do not accept.
+    #[error("'{0}' is not a valid variable name: use letters, digits and _")]
     Variable(String),
     /// Placeholders of this form would be too short to be found.
-    #[error("keys of the form '{0}' are too short: at least {KEY_LETTERS_MIN} letters follow the beginning")]
+    #[error("keys of the form '{0}' are too short: at least {KEY_CHARS_MIN} characters must follow the prefix")]
     Form(String),
     /// An entry without a host.
     #[error("'{0}' has no hosts")]
@@ -179,76 +179,76 @@ impl Apis {
         &self.0
     }
 
-    /// The entries that every user has.
+    /// Returns the built-in APIs.
     #[must_use]
     pub fn known() -> &'static Self {
         // A unit test reads the table; a mistake in it would leave it empty.
-        static KNOWN: LazyLock<Apis> = LazyLock::new(|| Apis(toml::from_str(TABLE).unwrap_or_default()));
+        static KNOWN: LazyLock<Apis> = LazyLock::new(|| Apis(toml::from_str(BUILT_IN_APIS).unwrap_or_default()));
         &KNOWN
     }
 
-    /// Adds entries; one of the same name replaces the earlier one.
+    /// Returns these APIs plus the user's entries. An entry replaces an earlier one of the same name.
     ///
     /// # Errors
-    /// An entry that no request could use, with its name.
-    pub fn with(&self, own: BTreeMap<String, Entry>) -> Result<Self, (String, BadService)> {
-        let mut all = self.0.clone();
-        for (name, entry) in own {
-            service(&name, &entry).map_err(|bad| (name.clone(), bad))?;
-            all.insert(name, entry);
+    /// Returns the name of an invalid entry, with the reason.
+    pub fn with(&self, user_entries: BTreeMap<String, Entry>) -> Result<Self, (String, BadService)> {
+        let mut entries = self.0.clone();
+        for (name, entry) in user_entries {
+            service(&name, &entry).map_err(|error| (name.clone(), error))?;
+            entries.insert(name, entry);
         }
-        Ok(Self(all))
+        Ok(Self(entries))
     }
 
-    /// Whether the user has described this API.
+    /// Returns whether the user has defined or overridden this API.
     #[must_use]
     pub fn is_own(&self, name: &str) -> bool {
         self.0.get(name) != Self::known().0.get(name)
     }
 
-    /// Their names.
+    /// Returns the names of the APIs.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// The API that a user wants.
+    /// Looks up the API that a `--proxy` argument names, and applies the argument's host.
     ///
     /// # Errors
     /// The name is unknown, and no host was given.
-    pub fn find(&self, wanted: &ApiSpec) -> Result<Service, BadService> {
-        let entry = self.0.get(&wanted.name);
-        let mut found = match entry {
-            Some(entry) => service(&wanted.name, entry)?,
-            None if wanted.site.is_some() => Service::unknown(&wanted.name),
+    pub fn find(&self, spec: &ApiSpec) -> Result<Service, BadService> {
+        let entry = self.0.get(&spec.name);
+        let mut api = match entry {
+            Some(entry) => service(&spec.name, entry)?,
+            None if spec.site.is_some() => Service::unknown(&spec.name),
             None => {
                 let names: Vec<&str> = self.names().collect();
-                return Err(BadService::Unknown(wanted.name.clone(), names.join(", ")));
+                return Err(BadService::Unknown(spec.name.clone(), names.join(", ")));
             }
         };
         let own_host = entry.and_then(|entry| entry.own_host.as_ref());
-        if let (Some(example), None) = (own_host, &wanted.site) {
+        if let (Some(example), None) = (own_host, &spec.site) {
             let host = example.split(',').next().unwrap_or_default();
-            return Err(BadService::OwnHost(wanted.name.clone(), host.to_owned()));
+            return Err(BadService::OwnHost(spec.name.clone(), host.to_owned()));
         }
-        if let Some((site, named_place)) = &wanted.site {
+        if let Some((site, has_placement)) = &spec.site {
             let mut site = site.clone();
-            if let (false, Some(usual)) = (named_place, found.sites.first()) {
+            if let (false, Some(usual)) = (has_placement, api.sites.first()) {
                 site.place = usual.place.clone();
             }
-            found.sites = vec![site];
+            api.sites = vec![site];
         }
-        let usual = Self::known().0.get(&wanted.name).and_then(|entry| entry.hosts.first());
+        let usual = Self::known().0.get(&spec.name).and_then(|entry| entry.hosts.first());
         let usual: Option<Site> = usual.and_then(|host| host.parse().ok());
-        if usual.map(|site| site.host) != found.sites.first().map(|site| site.host.clone()) {
-            found.url_variable = entry.and_then(|entry| entry.base_url.clone());
+        if usual.map(|site| site.host) != api.sites.first().map(|site| site.host.clone()) {
+            api.url_variable = entry.and_then(|entry| entry.base_url.clone());
         }
-        Ok(found)
+        Ok(api)
     }
 }
 
 fn check_name(name: &str) -> Result<(), BadService> {
-    let letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    match !name.is_empty() && name.bytes().all(letter) {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    match !name.is_empty() && name.bytes().all(is_allowed) {
         true => Ok(()),
         false => Err(BadService::Name),
     }
@@ -258,44 +258,44 @@ fn service(name: &str, entry: &Entry) -> Result<Service, BadService> {
     check_name(name)?;
     let valid =
         |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') && !name.is_empty();
-    if let Some(bad) = entry.variables.iter().find(|name| !valid(name)) {
-        return Err(BadService::Variable(bad.clone()));
+    if let Some(variable) = entry.variables.iter().find(|name| !valid(name)) {
+        return Err(BadService::Variable(variable.clone()));
     }
-    if let Some((before, _)) = entry.key_forms.iter().find(|(_, letters)| *letters < KEY_LETTERS_MIN) {
-        return Err(BadService::Form(before.clone()));
+    if let Some((prefix, _)) = entry.key_forms.iter().find(|(_, length)| *length < KEY_CHARS_MIN) {
+        return Err(BadService::Form(prefix.clone()));
     }
     let hosts = entry.hosts.iter().chain(&entry.own_host);
     let sites = hosts.map(|host| host.parse()).collect::<Result<Vec<_>, _>>()?;
     if sites.is_empty() {
         return Err(BadService::NoHosts(name.to_owned()));
     }
-    let usual = Service::unknown(name);
+    let defaults = Service::unknown(name);
     Ok(Service {
         sites,
         key_parameters: entry.key_parameters.clone(),
         key_variables: match entry.variables.is_empty() {
-            true => usual.key_variables,
+            true => defaults.key_variables,
             false => entry.variables.clone(),
         },
         other_variables: entry.unset.clone(),
         git_user: entry.git_user.clone(),
         key_forms: match entry.key_forms.is_empty() {
-            true => usual.key_forms,
+            true => defaults.key_forms,
             false => entry.key_forms.clone(),
         },
-        name: usual.name,
+        name: defaults.name,
         url_variable: None,
     })
 }
 
-/// `SERVICE=path`, or `NAME=path@host[:port][,header=NAME|,user=NAME]`.
+/// An argument of `--proxy`: `SERVICE=path`, or `NAME=path@host[:port][,header=NAME|,user=NAME]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiSpec {
     /// The API's name.
     pub name: String,
     /// The path of the secret that holds its key.
     pub path: String,
-    /// The host that the text names, and whether it also names the key's place.
+    /// The host that the argument names, and whether the argument also sets the key's placement.
     pub site: Option<(Site, bool)>,
 }
 
@@ -324,7 +324,7 @@ impl FromStr for ApiSpec {
 }
 
 impl Service {
-    /// The host to which its base URL leads.
+    /// Returns the host to which the API's base URL leads.
     #[must_use]
     pub fn main(&self) -> Option<Target> {
         let site = self.sites.first()?;
@@ -332,7 +332,7 @@ impl Service {
         Some(Target { host, port: site.port })
     }
 
-    /// A service that is not in the table. Most APIs accept a bearer token, so this one is assumed to.
+    /// Returns the defaults for an API that is not in the table. Most APIs accept a bearer token, so that is assumed.
     fn unknown(name: &str) -> Self {
         let variable = name.to_ascii_uppercase().replace('-', "_");
         Self {
@@ -343,7 +343,7 @@ impl Service {
             other_variables: Vec::new(),
             url_variable: None,
             git_user: None,
-            key_forms: vec![(String::new(), PLACEHOLDER_LETTERS)],
+            key_forms: vec![(String::new(), PLACEHOLDER_CHARS)],
         }
     }
 }
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn each_entry_of_the_table_is_valid() {
-        let table: BTreeMap<String, Entry> = toml::from_str(TABLE).unwrap();
+        let table: BTreeMap<String, Entry> = toml::from_str(BUILT_IN_APIS).unwrap();
         assert!(table.len() > 10);
         for (name, entry) in &table {
             service(name, entry).unwrap();
@@ -427,8 +427,8 @@ mod tests {
             ("acme=prod/key@a.com,body=x", "may follow the host"),
             ("acme=prod/key@a.com,user=a:b", "may follow the host"),
         ] {
-            let told = found(text).unwrap_err().to_string();
-            assert!(told.contains(part), "{text}: {told}");
+            let message = found(text).unwrap_err().to_string();
+            assert!(message.contains(part), "{text}: {message}");
         }
     }
 }

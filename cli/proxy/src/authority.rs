@@ -1,4 +1,4 @@
-//! The certificates of one run, with which the proxy answers in place of the APIs.
+//! The certificate authority of one run, with which the proxy terminates TLS in place of the APIs.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,13 +21,13 @@ use crate::limits::CERTIFICATE_DAYS;
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: i64 = 24 * 60 * 60;
 
-/// Why there is no certificate.
+/// An error in creating or loading a certificate.
 #[derive(Debug, Error)]
 pub enum NoCertificate {
-    /// It cannot be made.
+    /// The certificate cannot be generated.
     #[error("a certificate cannot be made: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// TLS cannot use it.
+    /// The TLS library cannot use the certificate.
     #[error("a certificate cannot be used: {0}")]
     Tls(#[from] rustls::Error),
 }
@@ -37,7 +37,7 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
     pem: String,
-    known: Mutex<HashMap<Host, Arc<ServerConfig>>>,
+    server_configs: Mutex<HashMap<Host, Arc<ServerConfig>>>,
 }
 
 impl Authority {
@@ -45,7 +45,7 @@ impl Authority {
     /// other host.
     ///
     /// # Errors
-    /// A name that no certificate can hold.
+    /// Fails if a host name is not valid in a certificate.
     pub fn new<'a>(hosts: impl Iterator<Item = &'a str>) -> Result<Self, NoCertificate> {
         let subtree = |host: &str| match host.parse() {
             Ok(address) => GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(address, u8::MAX)),
@@ -64,33 +64,33 @@ impl Authority {
             pem: certificate.pem(),
             certificate: certificate.into(),
             issuer: Issuer::new(params, key),
-            known: Mutex::default(),
+            server_configs: Mutex::default(),
         })
     }
 
-    /// Its certificate as PEM, which the program must trust.
+    /// Returns the CA certificate as PEM, which the program must trust.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Its certificate as DER.
+    /// Returns the CA certificate as DER.
     #[must_use]
     pub fn der(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The TLS configuration for answering as this host.
+    /// Returns the TLS configuration for serving as this host.
     ///
     /// # Errors
-    /// No certificate can be made for it.
+    /// Fails if no certificate can be generated for the host.
     pub fn answer_as(&self, host: &Host) -> Result<Arc<ServerConfig>, NoCertificate> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(config) = known.get(host) {
+        let mut server_configs = self.server_configs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(config) = server_configs.get(host) {
             return Ok(Arc::clone(config));
         }
         let config = Arc::new(self.config(host)?);
-        known.insert(host.clone(), Arc::clone(&config));
+        server_configs.insert(host.clone(), Arc::clone(&config));
         Ok(config)
     }
 
@@ -109,7 +109,7 @@ impl Authority {
         let key =
             PrivateKeyDer::try_from(key.serialize_der()).map_err(|text| rustls::Error::General(text.to_owned()))?;
         let key = provider.key_provider.load_private_key(key)?;
-        let resolver = OneHost {
+        let resolver = SingleHostResolver {
             host: host.clone(),
             certified: Arc::new(CertifiedKey::new(
                 vec![certificate.into(), self.certificate.clone()],
@@ -123,8 +123,8 @@ impl Authority {
     }
 }
 
-/// Common parameters. The validity starts an hour ago, since clocks of containers may be behind, and lasts 398 days,
-/// since Apple's clients refuse more.
+/// Returns the parameters that all certificates share. The validity starts an hour ago, because clocks of containers
+/// may be behind. It lasts 398 days, because Apple's clients reject more.
 fn params(name: &str) -> Result<CertificateParams, NoCertificate> {
     let mut params = CertificateParams::new([])?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -135,20 +135,20 @@ fn params(name: &str) -> Result<CertificateParams, NoCertificate> {
     Ok(params)
 }
 
-/// Gives the certificate to clients that ask for this host.
+/// A resolver that presents its certificate only to clients that request this host.
 #[derive(Debug)]
-struct OneHost {
+struct SingleHostResolver {
     host: Host,
     certified: Arc<CertifiedKey>,
 }
 
-impl ResolvesServerCert for OneHost {
+impl ResolvesServerCert for SingleHostResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         // If the client names no host, the tunnel's host applies.
-        let agrees = |name: &str| name.parse().is_ok_and(|named: Host| named == self.host);
+        let is_our_host = |name: &str| name.parse().is_ok_and(|requested: Host| requested == self.host);
         hello
             .server_name()
-            .is_none_or(agrees)
+            .is_none_or(is_our_host)
             .then(|| Arc::clone(&self.certified))
     }
 }

@@ -25,10 +25,10 @@ const CONTENT_HASH: &str = "x-amz-content-sha256";
 const UNSIGNED_BODY: &str = "UNSIGNED-PAYLOAD";
 
 /// Header fields of the program's signature, which the new signature replaces.
-const OLD: [&str; 4] = ["x-amz-date", "x-amz-security-token", "x-amz-region-set", CONTENT_HASH];
+const SIGNATURE_HEADERS: [&str; 4] = ["x-amz-date", "x-amz-security-token", "x-amz-region-set", CONTENT_HASH];
 
-/// URL parameters of a signed link.
-const OF_LINKS: [&str; 11] = [
+/// The URL parameters of a presigned URL.
+const PRESIGNED_PARAMETERS: [&str; 11] = [
     "X-Amz-Algorithm",
     "X-Amz-Credential",
     "X-Amz-Date",
@@ -44,52 +44,54 @@ const OF_LINKS: [&str; 11] = [
 ];
 
 /// Header fields that are set or changed after signing.
-const UNSIGNED: [header::HeaderName; 4] = [
+const UNSIGNED_HEADERS: [header::HeaderName; 4] = [
     header::ACCEPT_ENCODING,
     header::CONTENT_LENGTH,
     header::EXPECT,
     header::TE,
 ];
 
-/// Services whose signatures take paths as they are; for all others paths are encoded once more.
-const PATHS_AS_THEY_ARE: [&str; 4] = ["s3", "s3express", "s3-object-lambda", "s3-outposts"];
+/// The services whose signatures use paths unchanged. For all others, paths are encoded once more.
+const SINGLE_ENCODING_SERVICES: [&str; 4] = ["s3", "s3express", "s3-object-lambda", "s3-outposts"];
 
-/// Actions of STS that return the same key in another form, which would work outside of the run.
-const SAME_KEY: [&str; 2] = ["GetSessionToken", "GetFederationToken"];
+/// The STS actions that return equivalent credentials, which would work outside the run.
+const KEY_EXPORTING_ACTIONS: [&str; 2] = ["GetSessionToken", "GetFederationToken"];
 
-/// Whether a host of AWS has certificates or logins of its own, so that its connections pass untouched: the API of a
-/// Kubernetes cluster, a container registry, devices.
-pub(crate) fn has_other_logins(host: &Host) -> bool {
-    let inner = [".dkr.ecr.", "-ats.iot.", ".credentials.iot."];
-    is_cluster(host) || inner.iter().any(|part| host.as_str().contains(part))
+/// Returns whether an AWS host has its own certificates or credentials, so that its connections pass unmodified. These
+/// are Kubernetes APIs, container registries and IoT endpoints.
+pub(crate) fn uses_other_credentials(host: &Host) -> bool {
+    let markers = [".dkr.ecr.", "-ats.iot.", ".credentials.iot."];
+    is_eks_cluster(host) || markers.iter().any(|part| host.as_str().contains(part))
 }
 
-/// Whether a host is the API of a Kubernetes cluster, which takes signed links of STS as logins.
-pub(crate) fn is_cluster(host: &Host) -> bool {
+/// Returns whether a host is the API of a Kubernetes cluster, which accepts presigned STS URLs as credentials.
+pub(crate) fn is_eks_cluster(host: &Host) -> bool {
     host.as_str().contains(".eks.amazonaws.com")
 }
 
-/// What a signature is for.
+/// The scope of an AWS signature: its regions, its service, and how it covers the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scope {
     regions: Regions,
     service: String,
     /// The hash of the body, or a keyword for a body that is unsigned or signed in pieces.
     content: Option<String>,
-    /// Whether the signature is in a link, whose parameters a signature in a field replaces.
-    in_link: bool,
+    /// Whether the signature is in a presigned URL, whose parameters are then replaced by a signature in a header
+    /// field.
+    is_presigned: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Regions {
-    /// `AWS4-HMAC-SHA256`.
+    /// A single region, signed with `AWS4-HMAC-SHA256`.
     One(String),
-    /// `AWS4-ECDSA-P256-SHA256`, for requests that any of several regions may answer.
+    /// A set of regions, any of which may respond, signed with `AWS4-ECDSA-P256-SHA256`.
     Several(String),
 }
 
 impl Scope {
-    /// Reads it from a signature that the program made with this placeholder, in a field or in a signed link.
+    /// Reads the scope from a signature that the program made with this placeholder, in a header field or a presigned
+    /// URL.
     pub(crate) fn of(parts: &Parts, placeholder: &str) -> Option<Self> {
         let field = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
         let parameter = |name: &str| {
@@ -102,11 +104,11 @@ impl Scope {
                 regions: Regions::One(region(field("host")?).to_owned()),
                 service: "s3".to_owned(),
                 content: Some(UNSIGNED_BODY.to_owned()),
-                in_link: true,
+                is_presigned: true,
             });
         }
         let credential = parameter("X-Amz-Credential");
-        let in_link = credential.is_some();
+        let is_presigned = credential.is_some();
         let (algorithm, credential, regions) = match credential {
             Some(credential) => (parameter("X-Amz-Algorithm")?, credential, parameter("X-Amz-Region-Set")),
             None => {
@@ -116,18 +118,18 @@ impl Scope {
                 (algorithm.to_owned(), credential.to_owned(), regions)
             }
         };
-        let mut words = credential
+        let mut segments = credential
             .strip_prefix(placeholder)?
             .strip_prefix('/')?
             .split('/')
             .skip(1);
         let regions = match algorithm.as_str() {
-            "AWS4-HMAC-SHA256" => Regions::One(words.next()?.to_owned()),
+            "AWS4-HMAC-SHA256" => Regions::One(segments.next()?.to_owned()),
             "AWS4-ECDSA-P256-SHA256" => Regions::Several(regions?),
             _ => return None,
         };
-        let service = words.next()?.to_owned();
-        let content = match in_link && service == "s3" {
+        let service = segments.next()?.to_owned();
+        let content = match is_presigned && service == "s3" {
             true => Some(UNSIGNED_BODY.to_owned()),
             false => field(CONTENT_HASH).map(str::to_owned),
         };
@@ -135,17 +137,17 @@ impl Scope {
             regions,
             service,
             content,
-            in_link,
+            is_presigned,
         })
     }
 
-    /// Whether a URL parameter belongs to the signature in a link.
+    /// Returns whether a URL parameter belongs to the signature of a presigned URL.
     pub(crate) fn replaces(&self, parameter: &str) -> bool {
-        self.in_link && OF_LINKS.contains(&parameter)
+        self.is_presigned && PRESIGNED_PARAMETERS.contains(&parameter)
     }
 }
 
-/// The region in the name of an S3 host, such as `bucket.s3.eu-west-1.amazonaws.com`.
+/// Returns the region in the name of an S3 host, such as `bucket.s3.eu-west-1.amazonaws.com`.
 fn region(host: &str) -> &str {
     let after = host.rsplit_once("s3.").map_or("", |(_, after)| after);
     let region = after
@@ -166,13 +168,13 @@ pub(crate) fn credentials(text: &[u8]) -> Option<Credentials> {
     let [mut id, mut secret, mut token] = [const { None::<String> }; 3];
     let mut set = |name: &str, value: &str| {
         let name = name.to_ascii_lowercase().replace('_', "");
-        let place = match name.trim_start_matches("export ").trim().trim_start_matches("aws") {
+        let slot = match name.trim_start_matches("export ").trim().trim_start_matches("aws") {
             "accesskeyid" => &mut id,
             "secretaccesskey" => &mut secret,
             "sessiontoken" => &mut token,
             _ => return,
         };
-        *place = Some(value.trim().trim_matches(['"', '\'']).to_owned());
+        *slot = Some(value.trim().trim_matches(['"', '\'']).to_owned());
     };
     if let Ok(Value::Object(object)) = serde_json::from_str(text) {
         let object = object.get("Credentials").and_then(Value::as_object).unwrap_or(&object);
@@ -200,34 +202,34 @@ pub(crate) async fn sign(
     credentials: &Credentials,
     scope: &Scope,
 ) -> Result<Either<Incoming, Full<Bytes>>, Refusal> {
-    for name in OLD {
+    for name in SIGNATURE_HEADERS {
         parts.headers.remove(name);
     }
-    let of_login = scope.service == "sts";
-    let (content, body) = match scope.content.as_deref().filter(|_| !of_login) {
+    let is_sts = scope.service == "sts";
+    let (content, body) = match scope.content.as_deref().filter(|_| !is_sts) {
         Some(UNSIGNED_BODY) => (SignableBody::UnsignedPayload, Either::Left(body)),
         Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => {
             (SignableBody::StreamingUnsignedPayloadTrailer, Either::Left(body))
         }
         Some(hash) if hash.starts_with("STREAMING-") => {
             return Err(Refusal::NotSigned(
-                "its body is signed in pieces; use a newer client, or HTTPS",
+                "its body is signed in chunks; use a newer client, or HTTPS",
             ));
         }
         Some(hash) => (SignableBody::Precomputed(hash.to_owned()), Either::Left(body)),
         None => {
-            let whole = Limited::new(body, SIGNED_BYTES_MAX).collect().await;
-            let whole =
-                whole.map_err(|_| Refusal::NotSigned("its body breaks off, or is too long to be signed as a whole"))?;
-            let whole = whole.to_bytes();
-            (SignableBody::Bytes(&whole.clone()), Either::Right(Full::new(whole)))
+            let buffered = Limited::new(body, SIGNED_BYTES_MAX).collect().await;
+            let buffered =
+                buffered.map_err(|_| Refusal::NotSigned("its body is truncated, or is too long to be signed as a whole"))?;
+            let buffered = buffered.to_bytes();
+            (SignableBody::Bytes(&buffered.clone()), Either::Right(Full::new(buffered)))
         }
     };
-    if let (true, Either::Right(_), SignableBody::Bytes(text)) = (of_login, &body, &content) {
-        refuse_same_key(parts.uri.query().unwrap_or_default().as_bytes())?;
-        refuse_same_key(text)?;
+    if let (true, Either::Right(_), SignableBody::Bytes(text)) = (is_sts, &body, &content) {
+        deny_key_export(parts.uri.query().unwrap_or_default().as_bytes())?;
+        deny_key_export(text)?;
     }
-    let failed = |_| Refusal::NotSigned("a field or its address has a form that AWS does not take");
+    let signing_error = |_| Refusal::NotSigned("a header or its URL has a form that AWS does not accept");
     let identity = credentials.clone().into();
     const MISSING: Refusal = Refusal::NotSigned("its scope is missing");
     let now = SystemTime::now();
@@ -248,16 +250,16 @@ pub(crate) async fn sign(
         .iter()
         .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
     let request =
-        SignableRequest::new(parts.method.as_str(), parts.uri.to_string(), fields, content).map_err(failed)?;
+        SignableRequest::new(parts.method.as_str(), parts.uri.to_string(), fields, content).map_err(signing_error)?;
     let (signature, _) = aws_sigv4::http_request::sign(request, &params)
-        .map_err(failed)?
+        .map_err(signing_error)?
         .into_parts();
     for (name, value) in signature.headers() {
-        let mut value = HeaderValue::from_str(value).map_err(|_| Refusal::NotSigned("its signature fits no field"))?;
+        let mut value = HeaderValue::from_str(value).map_err(|_| Refusal::NotSigned("its signature is not a valid header"))?;
         value.set_sensitive(true);
         let name = header::HeaderName::from_bytes(name.as_bytes());
         parts.headers.insert(
-            name.map_err(|_| Refusal::NotSigned("its signature fits no field"))?,
+            name.map_err(|_| Refusal::NotSigned("its signature is not a valid header"))?,
             value,
         );
     }
@@ -269,8 +271,8 @@ fn settings(scope: &Scope) -> SigningSettings {
     settings
         .excluded_headers
         .get_or_insert_default()
-        .extend(UNSIGNED.iter().map(|name| name.as_str().to_owned().into()));
-    if PATHS_AS_THEY_ARE.contains(&scope.service.as_str()) {
+        .extend(UNSIGNED_HEADERS.iter().map(|name| name.as_str().to_owned().into()));
+    if SINGLE_ENCODING_SERVICES.contains(&scope.service.as_str()) {
         settings.percent_encoding_mode = PercentEncodingMode::Single;
         settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
     }
@@ -280,10 +282,10 @@ fn settings(scope: &Scope) -> SigningSettings {
     settings
 }
 
-/// Refuses a request to STS that would give the program the same key in another form.
-fn refuse_same_key(parameters: &[u8]) -> Result<(), Refusal> {
+/// Denies an STS request that would give the program credentials equivalent to the key.
+fn deny_key_export(parameters: &[u8]) -> Result<(), Refusal> {
     let mut actions = form_urlencoded::parse(parameters).filter(|(name, _)| name == "Action");
-    match actions.find_map(|(_, action)| SAME_KEY.into_iter().find(|name| action == *name)) {
+    match actions.find_map(|(_, action)| KEY_EXPORTING_ACTIONS.into_iter().find(|name| action == *name)) {
         Some(action) => Err(Refusal::SameKey(action)),
         None => Ok(()),
     }
@@ -302,9 +304,9 @@ mod tests {
             "export AWS_ACCESS_KEY_ID=\"AKIA1\"\nexport AWS_SECRET_ACCESS_KEY='s/1'\nexport AWS_SESSION_TOKEN=t\n",
             "AKIA1:s/1:t\n",
         ] {
-            let found = credentials(text.as_bytes()).unwrap();
-            let found = (found.access_key_id(), found.secret_access_key(), found.session_token());
-            assert_eq!(found, ("AKIA1", "s/1", Some("t")), "{text}");
+            let parsed = credentials(text.as_bytes()).unwrap();
+            let parsed = (parsed.access_key_id(), parsed.secret_access_key(), parsed.session_token());
+            assert_eq!(parsed, ("AKIA1", "s/1", Some("t")), "{text}");
         }
         assert!(credentials(b"AKIA1").is_none() && credentials(b"{}").is_none());
     }
@@ -322,12 +324,12 @@ mod tests {
             format!("{algorithm} Credential={credential}/aws4_request, SignedHeaders=host, Signature=0")
         };
         let one = signed("AWS4-HMAC-SHA256", "AKIAPLACE/20261221/eu-west-1/dynamodb");
-        let found = scope("/", &[("authorization", &one)]).unwrap();
-        assert_eq!(found.regions, Regions::One("eu-west-1".to_owned()));
-        assert_eq!((found.service.as_str(), found.content), ("dynamodb", None));
+        let parsed = scope("/", &[("authorization", &one)]).unwrap();
+        assert_eq!(parsed.regions, Regions::One("eu-west-1".to_owned()));
+        assert_eq!((parsed.service.as_str(), parsed.content), ("dynamodb", None));
         let several = signed("AWS4-ECDSA-P256-SHA256", "AKIAPLACE/20261221/s3");
-        let found = scope("/", &[("authorization", &several), ("x-amz-region-set", "*")]).unwrap();
-        assert_eq!(found.regions, Regions::Several("*".to_owned()));
+        let parsed = scope("/", &[("authorization", &several), ("x-amz-region-set", "*")]).unwrap();
+        assert_eq!(parsed.regions, Regions::Several("*".to_owned()));
         let link = "/a?x=1&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AKIAPLACE%2F20261221%2Feu-west-1%2Fs3%2Faws4_request";
         assert_eq!(scope(link, &[]).unwrap().service, "s3");
         let old = "/k?AWSAccessKeyId=AKIAPLACE&Signature=x&Expires=1";
@@ -335,9 +337,9 @@ mod tests {
             ("b.s3.amazonaws.com", "us-east-1"),
             ("s3.eu-west-1.amazonaws.com", "eu-west-1"),
         ] {
-            let found = scope(old, &[("host", host)]).unwrap();
-            assert_eq!(found.regions, Regions::One(region.to_owned()));
-            assert!(found.replaces("Expires") && !found.replaces("versionId"));
+            let parsed = scope(old, &[("host", host)]).unwrap();
+            assert_eq!(parsed.regions, Regions::One(region.to_owned()));
+            assert!(parsed.replaces("Expires") && !parsed.replaces("versionId"));
         }
 
         let other = signed("AWS4-HMAC-SHA256", "ASIAOTHER/20261221/eu-west-1/dynamodb");
@@ -354,14 +356,14 @@ mod tests {
             "Version=2011-06-15&Action=GetFederationToken",
             "%41ction=GetSession%54oken",
         ] {
-            assert!(refuse_same_key(text.as_bytes()).is_err(), "{text}");
+            assert!(deny_key_export(text.as_bytes()).is_err(), "{text}");
         }
-        refuse_same_key(b"Action=AssumeRole&RoleArn=arn").unwrap();
+        deny_key_export(b"Action=AssumeRole&RoleArn=arn").unwrap();
     }
 
     #[test]
     fn hosts_of_aws_with_other_logins_are_left_alone() {
-        let other = |host: &str| has_other_logins(&host.parse().unwrap());
+        let other = |host: &str| uses_other_credentials(&host.parse().unwrap());
         assert!(other("0123.gr7.eu-west-1.eks.amazonaws.com") && other("1.dkr.ecr.eu-west-1.amazonaws.com"));
         for signed in ["s3", "eks", "api.ecr", "iot"] {
             assert!(!other(&format!("{signed}.eu-west-1.amazonaws.com")), "{signed}");

@@ -1,4 +1,4 @@
-//! A service and its key, until the key is withdrawn.
+//! Binds a key to the API that it is for, until the key is withdrawn.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::mask::{MASKED_BYTES_MIN, Mask, Masked};
 use crate::refusal::Refusal;
 use crate::rules::Rules;
 
-/// A key that no request can carry.
+/// The reason why a key cannot be sent in a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadKey {
     /// The key is empty.
@@ -36,34 +36,34 @@ pub enum BadKey {
     NotOfAws,
 }
 
-/// A text holds a key in a form that cannot be replaced.
+/// The error for a text that contains a key in an encoding that cannot be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("it holds the key in another form")]
 pub struct KeyInside;
 
 /// How a request carries the key.
 #[derive(Debug, Clone)]
-pub(crate) enum Proof {
+pub(crate) enum AuthMethod {
     /// A header field.
     Field(HeaderName, HeaderValue),
     /// A signature made with these credentials.
     Aws(Credentials),
-    /// In place of the placeholder alone.
+    /// The key only replaces the placeholder, wherever the program has put that.
     InPlace,
 }
 
-/// The key of a service, ready to be sent, and the means to withdraw it.
-pub(crate) struct Login {
+/// The current key of a service, ready to be sent, with the token that cancels its requests.
+pub(crate) struct ActiveKey {
     pub(crate) key: SecretBytes,
     /// The parts of the key that are secret.
     secrets: Vec<SecretBytes>,
-    /// One for each of the service's sites.
-    proofs: Vec<Proof>,
+    /// The authentication method for each of the service's sites.
+    auth_methods: Vec<AuthMethod>,
     pub(crate) masked: Arc<Masked>,
     pub(crate) withdrawn: CancellationToken,
 }
 
-/// A header field's value that is wiped when the last request with it is dropped.
+/// Builds a sensitive header value that is wiped when the last request with it is dropped.
 pub(crate) fn secret_value(value: Zeroizing<Vec<u8>>) -> Result<HeaderValue, BadKey> {
     let value = HeaderValue::from_maybe_shared(Bytes::from_owner(value));
     let mut value = value.map_err(|_| BadKey::NotOneLine)?;
@@ -71,7 +71,7 @@ pub(crate) fn secret_value(value: Zeroizing<Vec<u8>>) -> Result<HeaderValue, Bad
     Ok(value)
 }
 
-impl Login {
+impl ActiveKey {
     fn new(service: &Service, key: &SecretBytes, withdrawn: CancellationToken) -> Result<Self, BadKey> {
         // Values from files usually end with a newline.
         let key = key.expose().trim_ascii();
@@ -79,8 +79,8 @@ impl Login {
             return Err(BadKey::Empty);
         }
         let field =
-            |name: &HeaderName, value: Vec<u8>| Ok(Proof::Field(name.clone(), secret_value(Zeroizing::new(value))?));
-        let proof = |site: &Site| match &site.place {
+            |name: &HeaderName, value: Vec<u8>| Ok(AuthMethod::Field(name.clone(), secret_value(Zeroizing::new(value))?));
+        let auth_method = |site: &Site| match &site.place {
             KeyPlacement::Bearer => field(&header::AUTHORIZATION, [b"Bearer ", key].concat()),
             KeyPlacement::Header(name) => field(name, key.to_vec()),
             KeyPlacement::Basic(user) => {
@@ -90,30 +90,30 @@ impl Login {
                     format!("Basic {}", STANDARD.encode(&*pair)).into_bytes(),
                 )
             }
-            KeyPlacement::Aws => aws::credentials(key).map(Proof::Aws).ok_or(BadKey::NotOfAws),
-            KeyPlacement::Placeholder => Ok(Proof::InPlace),
+            KeyPlacement::Aws => aws::credentials(key).map(AuthMethod::Aws).ok_or(BadKey::NotOfAws),
+            KeyPlacement::Placeholder => Ok(AuthMethod::InPlace),
         };
-        let proofs = service.sites.iter().map(proof).collect::<Result<Vec<_>, _>>()?;
+        let auth_methods = service.sites.iter().map(auth_method).collect::<Result<Vec<_>, _>>()?;
         let secrets = secrets(service, key);
         Ok(Self {
             masked: Arc::new(Masked::new(secrets.iter().map(SecretBytes::expose)).0),
             secrets,
             key: SecretBytes::copy_from(key),
-            proofs,
+            auth_methods,
             withdrawn,
         })
     }
 
-    /// How requests to one of the service's sites carry the key.
-    pub(crate) fn proof(&self, site: usize) -> Option<&Proof> {
-        self.proofs.get(site)
+    /// Returns how requests to one of the service's sites carry the key.
+    pub(crate) fn auth_method(&self, site: usize) -> Option<&AuthMethod> {
+        self.auth_methods.get(site)
     }
 }
 
-/// The parts of a stored key that are secret: for AWS the key without its id.
+/// Returns the secret parts of a stored key. For AWS, the access key id is left out.
 fn secrets(service: &Service, key: &[u8]) -> Vec<SecretBytes> {
-    let of_aws = service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
-    match aws::credentials(key).filter(|_| of_aws) {
+    let is_aws = service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
+    match aws::credentials(key).filter(|_| is_aws) {
         Some(credentials) => [Some(credentials.secret_access_key()), credentials.session_token()]
             .into_iter()
             .flatten()
@@ -131,15 +131,15 @@ pub struct Bound {
     pub rules: Rules,
     /// The program's placeholder for the key.
     pub placeholder: String,
-    login: ArcSwapOption<Login>,
-    /// Why there is no key.
+    login: ArcSwapOption<ActiveKey>,
+    /// The reason why the service is blocked while it has no key.
     closed: ArcSwap<Closed>,
 }
 
-/// Why a service is closed to the program.
+/// The reason why a service is blocked for the program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Closed {
-    /// The nodes refuse the key.
+    /// The nodes deny access to the key.
     Refused(String),
     /// No node answers.
     Offline(String),
@@ -149,9 +149,9 @@ impl Bound {
     /// Binds a key to the hosts of a service.
     ///
     /// # Errors
-    /// A key that no request can carry.
+    /// Fails if the key cannot be sent in a request.
     pub fn new(service: Service, key: &SecretBytes, rules: Rules) -> Result<Self, BadKey> {
-        let login = Login::new(&service, key, CancellationToken::new())?;
+        let login = ActiveKey::new(&service, key, CancellationToken::new())?;
         Ok(Self {
             placeholder: placeholder(&service, key),
             service,
@@ -161,66 +161,67 @@ impl Bound {
         })
     }
 
-    /// Replaces the key, or opens the service again. Requests in flight continue.
+    /// Replaces the key, and unblocks the service if it was blocked. Requests in flight continue.
     ///
     /// # Errors
-    /// A key that no request can carry; the previous key stays in use.
+    /// Fails if the key cannot be sent in a request. The previous key then stays in use.
     pub fn renew(&self, key: &SecretBytes) -> Result<(), BadKey> {
         let withdrawn = self.login().map(|login| login.withdrawn.clone());
-        let login = Login::new(&self.service, key, withdrawn.unwrap_or_default())?;
+        let login = ActiveKey::new(&self.service, key, withdrawn.unwrap_or_default())?;
         self.login.store(Some(Arc::new(login)));
         Ok(())
     }
 
-    /// Wipes the key and aborts all requests in flight that use it. The program is told why.
-    pub fn close(&self, why: Closed) {
-        self.closed.store(Arc::new(why));
+    /// Wipes the key and aborts all requests in flight that use it. The program gets the reason.
+    pub fn close(&self, reason: Closed) {
+        self.closed.store(Arc::new(reason));
         if let Some(login) = self.login.swap(None) {
             login.withdrawn.cancel();
         }
     }
 
-    /// [`close`](Self::close), because the run ends.
+    /// Calls [`close`](Self::close) at the end of the run.
     pub fn withdraw(&self) {
         self.close(Closed::Refused("the run has ended".to_owned()));
     }
 
-    /// Whether the service is closed for a reason of the same kind.
+    /// Returns whether the service is already blocked for a reason of the same kind.
     #[must_use]
-    pub fn is_closed_alike(&self, why: &Closed) -> bool {
-        !self.is_open() && std::mem::discriminant(why) == std::mem::discriminant(&**self.closed.load())
+    pub fn is_closed_alike(&self, reason: &Closed) -> bool {
+        !self.is_open() && std::mem::discriminant(reason) == std::mem::discriminant(&**self.closed.load())
     }
 
-    /// Whether the service has a key now.
+    /// Returns whether the service currently has a key.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.login.load().is_some()
     }
 
-    /// Puts the placeholder in place of the key in a text that the program gets; `None` if the text does not hold it.
+    /// Replaces the key with the placeholder in a text for the program. Returns `None` if the text does not contain the
+    /// key.
     ///
     /// # Errors
-    /// The text holds the key in another form, such as base64.
+    /// Fails if the text contains the key in another encoding, such as base64.
     pub fn keep_out(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, KeyInside> {
         let Some(login) = self.login() else { return Ok(None) };
-        let mut made: Option<Zeroizing<Vec<u8>>> = None;
+        let mut result: Option<Zeroizing<Vec<u8>>> = None;
         for secret in login.secrets.iter().filter(|secret| secret.len() >= MASKED_BYTES_MIN) {
-            let now = made.as_ref().map_or(text, |made| made.as_slice());
-            made = replaced(now, secret.expose(), self.placeholder.as_bytes()).or(made);
+            let current = result.as_ref().map_or(text, |result| result.as_slice());
+            result = replaced(current, secret.expose(), self.placeholder.as_bytes()).or(result);
         }
         let mut search = login.masked.stream(Mask::Short);
-        search.push(made.as_ref().map_or(text, |made| made.as_slice()), &mut Vec::new());
+        search.push(result.as_ref().map_or(text, |result| result.as_slice()), &mut Vec::new());
         match search.has_masked() {
             true => Err(KeyInside),
-            false => Ok(made),
+            false => Ok(result),
         }
     }
 
-    pub(crate) fn login(&self) -> Option<Arc<Login>> {
+    pub(crate) fn login(&self) -> Option<Arc<ActiveKey>> {
         self.login.load_full()
     }
 
-    /// The refusal of a request while there is no key.
+    /// Returns the refusal for a request while there is no key.
     pub(crate) fn refusal(&self) -> Refusal {
         let service = self.service.name.clone();
         match Closed::clone(&self.closed.load()) {
@@ -229,13 +230,13 @@ impl Bound {
         }
     }
 
-    /// The index of the service's site that covers the target.
+    /// Returns the index of the service's site that covers the target.
     pub(crate) fn site(&self, target: &Target) -> Option<usize> {
         self.service.sites.iter().position(|site| site.covers(target))
     }
 }
 
-/// Why requests with these keys were aborted.
+/// Returns the reason why requests with these keys were aborted.
 pub(crate) fn aborted(bounds: &[Arc<Bound>]) -> Refusal {
     let closed = bounds.iter().find(|bound| !bound.is_open());
     closed.map_or(Refusal::Unclear("its key was withdrawn meanwhile"), |bound| {
@@ -243,17 +244,17 @@ pub(crate) fn aborted(bounds: &[Arc<Bound>]) -> Refusal {
     })
 }
 
-/// Looks like the key, since some programs check its kind, and says what it is. It is the same in each run: others ask their
-/// user about each new key.
+/// Returns a placeholder that looks like the key, because some programs check the format, and that contains `symbolon`.
+/// It is the same in each run, because some programs ask their user about each new key.
 fn placeholder(service: &Service, key: &SecretBytes) -> String {
     let forms = || service.key_forms.iter();
-    let same = forms().find(|(before, _)| key.expose().starts_with(before.as_bytes()));
-    let Some((before, letters)) = same.or(forms().next()) else {
+    let matching = forms().find(|(prefix, _)| key.expose().starts_with(prefix.as_bytes()));
+    let Some((before, letters)) = matching.or(forms().next()) else {
         return String::new();
     };
     let marked = format!("symbolon{}", hex::encode(Sha256::digest(service.name.as_bytes())));
     let letters: String = marked.chars().cycle().take(*letters).collect();
-    // Keys that begin with capital letters alone, as those of AWS, have no others.
+    // Keys whose prefix has only capital letters, like those of AWS, have no lower-case letters.
     match !before.is_empty() && before.chars().all(|letter| letter.is_ascii_uppercase()) {
         true => format!("{before}{}", letters.to_ascii_uppercase()),
         false => format!("{before}{letters}"),
@@ -265,14 +266,14 @@ mod tests {
     use super::*;
     use crate::apis::Apis;
 
-    fn bound(wanted: &str, key: &str) -> Result<Bound, BadKey> {
-        let service = Apis::known().find(&wanted.parse().unwrap()).unwrap();
+    fn bound(spec: &str, key: &str) -> Result<Bound, BadKey> {
+        let service = Apis::known().find(&spec.parse().unwrap()).unwrap();
         Bound::new(service, &SecretBytes::from_vec(key.into()), Rules::default())
     }
 
     fn value(bound: &Bound, site: usize) -> String {
-        match bound.login().unwrap().proof(site).unwrap() {
-            Proof::Field(_, value) => value.to_str().unwrap().to_owned(),
+        match bound.login().unwrap().auth_method(site).unwrap() {
+            AuthMethod::Field(_, value) => value.to_str().unwrap().to_owned(),
             _ => panic!("a field carries this key"),
         }
     }
@@ -301,15 +302,15 @@ mod tests {
     #[test]
     fn a_text_for_the_program_holds_the_placeholder_in_place_of_the_key() {
         let openai = bound("openai=a", "sk-real/0123\n").unwrap();
-        let kept = |text: &str| {
+        let filtered = |text: &str| {
             openai
                 .keep_out(text.as_bytes())
-                .map(|kept| kept.map(|kept| kept.to_vec()))
+                .map(|filtered| filtered.map(|filtered| filtered.to_vec()))
         };
         let expected = format!("https://x:{}@h", openai.placeholder);
-        assert_eq!(kept("https://x:sk-real/0123@h"), Ok(Some(expected.into_bytes())));
-        assert_eq!(kept("another value"), Ok(None));
-        assert_eq!(kept(&STANDARD.encode("user:sk-real/0123")), Err(KeyInside));
+        assert_eq!(filtered("https://x:sk-real/0123@h"), Ok(Some(expected.into_bytes())));
+        assert_eq!(filtered("another value"), Ok(None));
+        assert_eq!(filtered(&STANDARD.encode("user:sk-real/0123")), Err(KeyInside));
         let aws = bound("aws=a", "AKIA1:the/secret").unwrap();
         assert_eq!(aws.keep_out(b"AKIA1").unwrap(), None);
         assert_eq!(
@@ -334,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_placeholder_looks_like_a_key_says_what_it_is_and_stays_the_same() {
-        let placeholder = |wanted: &str| bound(wanted, "AKIA1:key").unwrap().placeholder;
+        let placeholder = |spec: &str| bound(spec, "AKIA1:key").unwrap().placeholder;
         let stripe = placeholder("stripe=a");
         assert!(stripe.starts_with("sk_test_symbolon"), "{stripe}");
         let live = bound("stripe=a", "sk_live_1").unwrap().placeholder;

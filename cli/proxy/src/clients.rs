@@ -10,15 +10,15 @@ use crate::bound::Bound;
 use crate::host::{HTTPS, Host, Target};
 use crate::proxy::Proxy;
 
-/// Clients look for the proxy here. curl reads only the lower-case `http_proxy`.
-const PROXY: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+/// The variables in which clients look for the proxy. curl reads only the lower-case `http_proxy`.
+const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 
-/// Clients look here first. These are only needed if the user's settings name another proxy: a sandbox within the run may
-/// change the variables above, and not these.
-const PROXY_FIRST: [&str; 2] = ["CARGO_HTTP_PROXY", "npm_config_https_proxy"];
+/// Proxy variables that override a tool's own settings. They are set only if those settings name another proxy, because
+/// a sandbox within the run may change the variables above but not these.
+const OVERRIDING_PROXY_VARIABLES: [&str; 2] = ["CARGO_HTTP_PROXY", "npm_config_https_proxy"];
 
-/// Clients look for certificates here. Most ignore all other sources once the variable is set.
-const CERTIFICATES: [&str; 15] = [
+/// The variables in which clients look for CA certificates. Most ignore all other sources once the variable is set.
+const CA_VARIABLES: [&str; 15] = [
     "SSL_CERT_FILE",
     "NODE_EXTRA_CA_CERTS",
     "REQUESTS_CA_BUNDLE",
@@ -36,14 +36,14 @@ const CERTIFICATES: [&str; 15] = [
     "HTTPLIB2_CA_CERTS",
 ];
 
-/// Hosts that clients reach without the proxy, since these names mean the client's own machine. Not `::1`: some clients take it
-/// for a host with a port, and fail. The proxy passes that on.
-const LOOPBACK: &str = "localhost,127.0.0.1";
+/// The hosts that clients reach without the proxy, because these names mean the client's own machine. `::1` is left
+/// out, because some clients parse it as a host with a port and fail. The proxy forwards such requests instead.
+const DIRECT_HOSTS: &str = "localhost,127.0.0.1";
 
 /// Files to which the variables point.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// Certificates as PEM.
+    /// The trusted certificates, as PEM.
     pub pem: PathBuf,
     /// The same certificates as a Java key store.
     pub java: PathBuf,
@@ -55,48 +55,48 @@ pub struct Files {
     pub npm: Option<PathBuf>,
     /// The script [`NODE`].
     pub node: PathBuf,
-    /// A folder with the module [`PYTHON`].
+    /// A directory with the module [`PYTHON`].
     pub python: PathBuf,
 }
 
-/// A script that each Node process runs before its program. It leads connections to APIs to the proxy, because many clients
-/// ignore proxy variables.
+/// A script that each Node process runs before its program. It redirects connections to the APIs through the proxy,
+/// because many clients ignore proxy variables.
 pub const NODE: &str = include_str!("preloaded/node.cjs");
 
-/// The same for Python, which runs a module of this name before each program. It expects the run's own certificate beside
-/// it, as `authority.pem`.
+/// The name and source of a module that Python runs before each program, with the same purpose as [`NODE`]. It expects
+/// the run's CA certificate next to it, as `authority.pem`.
 pub const PYTHON: (&str, &str) = ("sitecustomize.py", include_str!("preloaded/sitecustomize.py"));
 
-/// Tells the preloaded modules where the proxy is and which hosts lead there: `127.0.0.1:8080 api.openai.com:443`. It also
-/// marks the environment of a run.
+/// The variable that gives the preloaded modules the proxy's address and the hosts to redirect, such as
+/// `127.0.0.1:8080 api.openai.com:443`. It also marks the environment of a run.
 pub const MARK: &str = "SYMBOLON_RUN";
 
-/// The user's settings of wget, plus the certificates that it must trust.
+/// Returns the user's wget settings, plus the certificates that wget must trust.
 #[must_use]
-pub fn wget(given: &str, pem: &Path) -> String {
-    format!("{given}\nca_certificate = {}\n", pem.display())
+pub fn wget(user_settings: &str, pem: &Path) -> String {
+    format!("{user_settings}\nca_certificate = {}\n", pem.display())
 }
 
-/// The user's settings of npm, with a token for its registry; `None` without a key for it. A variable cannot hold the token:
-/// its name would have characters that some shells drop.
+/// Returns the user's npm settings with the placeholder as the registry's token, or `None` if there is no key for the
+/// registry. A variable cannot hold the token, because some shells drop names with such characters.
 #[must_use]
-pub fn npm(given: &str, proxy: &Proxy) -> Option<String> {
+pub fn npm(user_settings: &str, proxy: &Proxy) -> Option<String> {
     const REGISTRY: &str = "registry.npmjs.org";
     let bound = proxy.bound().iter();
     let mut bound = bound.filter(|bound| bound.service.sites.iter().any(|site| site.host == REGISTRY));
     let placeholder = &bound.next()?.placeholder;
-    Some(format!("{given}\n//{REGISTRY}/:_authToken={placeholder}\n"))
+    Some(format!("{user_settings}\n//{REGISTRY}/:_authToken={placeholder}\n"))
 }
 
-/// All variables for the program. `given` reads the environment that it would have without them.
+/// Returns all variables to set for the program. `inherited` reads the environment that it would otherwise have.
 #[must_use]
-pub fn variables(proxy: &Proxy, files: &Files, given: impl Fn(&str) -> Option<OsString>) -> Vec<(String, OsString)> {
-    let text = |name: &str| given(name).and_then(|value| value.into_string().ok());
+pub fn variables(proxy: &Proxy, files: &Files, inherited: impl Fn(&str) -> Option<OsString>) -> Vec<(String, OsString)> {
+    let text = |name: &str| inherited(name).and_then(|value| value.into_string().ok());
     let url = proxy.url();
-    let mut all: Vec<(String, OsString)> = Vec::new();
-    let mut set = |name: &str, value: OsString| all.push((name.to_owned(), value));
-    let first = PROXY_FIRST.iter().filter(|_| files.other_proxy);
-    for name in PROXY.iter().chain(first) {
+    let mut result: Vec<(String, OsString)> = Vec::new();
+    let mut set = |name: &str, value: OsString| result.push((name.to_owned(), value));
+    let overriding = OVERRIDING_PROXY_VARIABLES.iter().filter(|_| files.other_proxy);
+    for name in PROXY_VARIABLES.iter().chain(overriding) {
         set(name, url.clone().into());
     }
     let direct = text("NO_PROXY").or_else(|| text("no_proxy")).unwrap_or_default();
@@ -111,7 +111,7 @@ pub fn variables(proxy: &Proxy, files: &Files, given: impl Fn(&str) -> Option<Os
     for name in ["NO_PROXY", "no_proxy"] {
         set(name, direct.clone().into());
     }
-    for name in CERTIFICATES {
+    for name in CA_VARIABLES {
         set(name, files.pem.clone().into());
     }
     set("WGETRC", files.wget.clone().into());
@@ -120,16 +120,16 @@ pub fn variables(proxy: &Proxy, files: &Files, given: impl Fn(&str) -> Option<Os
     }
     set("NODE_USE_ENV_PROXY", "1".into());
     let sites = proxy.bound().iter().flat_map(|bound| &bound.service.sites);
-    let led = sites.flat_map(|site| {
+    let redirected = sites.flat_map(|site| {
         let names = match Host::THIS_MACHINE.contains(&&*site.host) {
             true => Host::THIS_MACHINE.to_vec(),
             false => vec![&*site.host],
         };
         names.into_iter().map(|host| format!(" {host}:{}", site.port))
     });
-    set(MARK, format!("{}{}", proxy.address(), led.collect::<String>()).into());
+    set(MARK, format!("{}{}", proxy.address(), redirected.collect::<String>()).into());
     let python = [files.python.clone().into_os_string()].into_iter();
-    let python = python.chain(given("PYTHONPATH").filter(|path| !path.is_empty()));
+    let python = python.chain(inherited("PYTHONPATH").filter(|path| !path.is_empty()));
     set("PYTHONPATH", python.collect::<Vec<_>>().join(":".as_ref()));
     let node = text("NODE_OPTIONS")
         .into_iter()
@@ -157,11 +157,11 @@ pub fn variables(proxy: &Proxy, files: &Files, given: impl Fn(&str) -> Option<Os
             );
         }
     }
-    all
+    result
 }
 
-/// The value of `NO_PROXY`: loopback and the given entries, except those that cover a host with a key.
-fn no_proxy<'a>(given: &str, bound: impl Iterator<Item = &'a str> + Clone) -> String {
+/// Returns the value of `NO_PROXY`: loopback and the user's entries, except those that cover a host with a key.
+fn no_proxy<'a>(user_value: &str, bound: impl Iterator<Item = &'a str> + Clone) -> String {
     let covers = |entry: &str| {
         let domain = entry
             .trim_start_matches('*')
@@ -170,21 +170,21 @@ fn no_proxy<'a>(given: &str, bound: impl Iterator<Item = &'a str> + Clone) -> St
         let host = domain.split(':').next().unwrap_or_default().to_owned();
         // The entry may name a domain around the hosts, or one host below a wildcard.
         bound.clone().any(|bound| match bound.strip_prefix('*') {
-            Some(below) => host.ends_with(below) || below.ends_with(&host),
+            Some(suffix) => host.ends_with(suffix) || suffix.ends_with(&host),
             None => bound.ends_with(&host),
         })
     };
-    let entries = given.split([',', ' ']).map(str::trim).filter(|entry| !entry.is_empty());
+    let entries = user_value.split([',', ' ']).map(str::trim).filter(|entry| !entry.is_empty());
     let entries = entries.filter(|entry| !matches!(*entry, "::1" | "[::1]"));
-    let kept = entries.filter(|entry| !covers(entry) && !LOOPBACK.split(',').any(|own| own == *entry));
-    [LOOPBACK].into_iter().chain(kept).collect::<Vec<_>>().join(",")
+    let remaining = entries.filter(|entry| !covers(entry) && !DIRECT_HOSTS.split(',').any(|loopback| loopback == *entry));
+    [DIRECT_HOSTS].into_iter().chain(remaining).collect::<Vec<_>>().join(",")
 }
 
-/// The base URL of an API with another host than usual, unless the user has set one for a third host.
-fn base_url(proxy: &Proxy, bound: &Bound, given: impl Fn(&str) -> Option<String>) -> Option<(String, String)> {
-    let (name, usual) = bound.service.url_variable.clone()?;
-    let path = match given(&name).filter(|url| !url.is_empty()) {
-        None => usual,
+/// Returns the base URL variable for an API that is not at its usual host, unless the user has set it to a third host.
+fn base_url(proxy: &Proxy, bound: &Bound, inherited: impl Fn(&str) -> Option<String>) -> Option<(String, String)> {
+    let (name, default_path) = bound.service.url_variable.clone()?;
+    let path = match inherited(&name).filter(|url| !url.is_empty()) {
+        None => default_path,
         Some(url) => {
             let url: Uri = url.parse().ok()?;
             let target = Target::parse(url.authority()?.as_str(), HTTPS).ok()?;
@@ -195,27 +195,27 @@ fn base_url(proxy: &Proxy, bound: &Bound, given: impl Fn(&str) -> Option<String>
     Some((name, proxy.base_url(&bound.service.name) + &path))
 }
 
-/// Options for Java, which ignores the usual variables and cannot log in to a proxy.
-fn java(proxy: &Proxy, store: &Path, given: Option<String>) -> String {
+/// Returns the options for Java, which ignores the usual variables and cannot authenticate to a proxy.
+fn java(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
     let (host, port) = (proxy.address().ip(), proxy.address().port());
-    let own = format!(
+    let proxy_options = format!(
         "-Dhttps.proxyHost={host} -Dhttps.proxyPort={port} -Dhttp.proxyHost={host} -Dhttp.proxyPort={port} \
          -Djavax.net.ssl.trustStore={}",
         store.display()
     );
-    given.into_iter().chain([own]).collect::<Vec<_>>().join(" ")
+    user_options.into_iter().chain([proxy_options]).collect::<Vec<_>>().join(" ")
 }
 
-/// Overrides the user's configuration of git. Git then reaches these hosts over HTTPS, where the proxy sets the key, also if
-/// a remote uses SSH.
+/// Returns variables that override the user's git configuration. Git then reaches these hosts over HTTPS, where the
+/// proxy sets the key, even if a remote uses SSH.
 fn git(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
     let mut settings = Vec::new();
     if other_proxy {
         settings.push(("http.proxy".to_owned(), proxy.url()));
     }
     for bound in proxy.bound() {
-        let of_github = bound.service.sites.iter().find(|site| site.host == "github.com");
-        let (host, login) = match (&bound.service.git_user, of_github) {
+        let github_site = bound.service.sites.iter().find(|site| site.host == "github.com");
+        let (host, login) = match (&bound.service.git_user, github_site) {
             (Some(user), _) => match bound.service.main() {
                 Some(target) => (target.to_string(), format!("{user}:{}@", bound.placeholder)),
                 None => continue,
@@ -223,12 +223,12 @@ fn git(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, 
             (None, Some(site)) => (site.host.clone(), String::new()),
             _ => continue,
         };
-        let own = (!login.is_empty()).then(|| format!("https://{host}/"));
-        for other in [format!("git@{host}:"), format!("ssh://git@{host}/")]
+        let https_prefix = (!login.is_empty()).then(|| format!("https://{host}/"));
+        for prefix in [format!("git@{host}:"), format!("ssh://git@{host}/")]
             .into_iter()
-            .chain(own)
+            .chain(https_prefix)
         {
-            settings.push((format!("url.https://{login}{host}/.insteadOf"), other));
+            settings.push((format!("url.https://{login}{host}/.insteadOf"), prefix));
         }
     }
     let first: usize = count.and_then(|count| count.parse().ok()).unwrap_or(0);
@@ -253,9 +253,9 @@ mod tests {
             "localhost, ::1, .corp.example,10.0.0.0/8,openai.com,.amazonaws.com",
             bound.into_iter(),
         );
-        assert_eq!(direct, format!("{LOOPBACK},.corp.example,10.0.0.0/8"));
+        assert_eq!(direct, format!("{DIRECT_HOSTS},.corp.example,10.0.0.0/8"));
         for all in ["*", "s3.eu-west-1.amazonaws.com", ".eu-west-1.amazonaws.com", "com"] {
-            assert_eq!(no_proxy(all, bound.into_iter()), LOOPBACK, "{all}");
+            assert_eq!(no_proxy(all, bound.into_iter()), DIRECT_HOSTS, "{all}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One request and its answer: counts their bytes and logs how they ended.
+//! Tracks one request and its response: counts their bytes and logs the outcome.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::bound::Bound;
 use crate::journal::{Journal, RequestEnd};
 use crate::refusal::Refusal;
 
-/// Dropped once both bodies have passed, which logs the end.
+/// One request and its response. It is dropped once both bodies are transferred, which logs the outcome.
 pub(crate) struct Exchange {
     number: u64,
-    begun: Instant,
+    started: Instant,
     bounds: Vec<Arc<Bound>>,
     journal: Arc<dyn Journal>,
-    /// 0 until the answer arrives.
+    /// The HTTP status, or 0 until the response arrives.
     status: AtomicU16,
     sent: AtomicU64,
     received: AtomicU64,
@@ -30,7 +30,7 @@ impl Exchange {
     pub(crate) fn new(number: u64, bounds: Vec<Arc<Bound>>, journal: &Arc<dyn Journal>) -> Arc<Self> {
         Arc::new(Self {
             number,
-            begun: Instant::now(),
+            started: Instant::now(),
             bounds,
             journal: Arc::clone(journal),
             status: AtomicU16::new(0),
@@ -39,43 +39,43 @@ impl Exchange {
         })
     }
 
-    pub(crate) fn answered(&self, status: http::StatusCode) {
+    pub(crate) fn set_status(&self, status: http::StatusCode) {
         self.status.store(status.as_u16(), Ordering::Relaxed);
     }
 
-    /// Tells the user why the answer breaks off, which the program cannot see.
-    pub(crate) fn breaks_off(&self, refusal: Refusal) -> Refusal {
+    /// Reports to the user why the response is aborted, because the program cannot see the reason.
+    pub(crate) fn report_abort(&self, refusal: Refusal) -> Refusal {
         self.journal.failed(&refusal);
         refusal
     }
 
-    /// Counts bytes to the API.
+    /// Counts bytes sent to the API.
     pub(crate) fn send(&self, bytes: usize) -> Result<(), Refusal> {
         self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.pass(bytes)
+        self.charge_limits(bytes)
     }
 
-    /// Counts bytes from the API.
+    /// Counts bytes received from the API.
     pub(crate) fn receive(&self, bytes: usize) -> Result<(), Refusal> {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.pass(bytes)
+        self.charge_limits(bytes)
     }
 
-    /// Counts the bytes of a connection that passed untouched.
-    pub(crate) fn passed(&self, sent: u64, received: u64) {
+    /// Counts the bytes of a connection that was forwarded unmodified.
+    pub(crate) fn count_passthrough(&self, sent: u64, received: u64) {
         self.sent.fetch_add(sent, Ordering::Relaxed);
         self.received.fetch_add(received, Ordering::Relaxed);
     }
 
-    fn pass(&self, bytes: usize) -> Result<(), Refusal> {
+    fn charge_limits(&self, bytes: usize) -> Result<(), Refusal> {
         if bytes == 0 {
             return Ok(());
         }
-        let mut passed = self
+        let mut checked = self
             .bounds
             .iter()
-            .map(|bound| bound.rules.pass(&bound.service.name, bytes));
-        passed.try_for_each(|passed| passed.inspect_err(|refusal| self.journal.failed(refusal)))
+            .map(|bound| bound.rules.count_bytes(&bound.service.name, bytes));
+        checked.try_for_each(|checked| checked.inspect_err(|refusal| self.journal.failed(refusal)))
     }
 }
 
@@ -87,7 +87,7 @@ impl Drop for Exchange {
             status: (status != 0).then_some(status),
             sent_bytes: *self.sent.get_mut(),
             received_bytes: *self.received.get_mut(),
-            duration: self.begun.elapsed(),
+            duration: self.started.elapsed(),
         });
     }
 }
@@ -99,7 +99,7 @@ pub(crate) struct OutgoingBody {
 }
 
 impl OutgoingBody {
-    /// An empty body of the same request.
+    /// Returns an empty body for the same exchange.
     pub(crate) fn without_body(&self) -> Self {
         Self {
             body: Either::Right(Full::default()),

@@ -1,4 +1,4 @@
-//! Forwards a request to its host, with keys if the proxy has any for it, and returns the answer without them.
+//! Forwards a request to its host, adds any keys for that host, and masks them in the response.
 
 use std::sync::Arc;
 
@@ -13,37 +13,37 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::aws::{self, Scope};
-use crate::bound::{Bound, Login, aborted};
+use crate::bound::{Bound, ActiveKey, aborted};
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::host::Target;
 use crate::keys::{self, Candidates, SelectedKey};
-use crate::limits::IDLE;
-use crate::proxy::Shared;
-use crate::received::{Decoder, Received, mask_fields, withdrawn};
+use crate::limits::POOL_IDLE_TIMEOUT;
+use crate::proxy::ProxyState;
+use crate::received::{Decoder, MaskedBody, mask_fields, withdrawn};
 use crate::refusal::Refusal;
 use crate::request;
 use crate::upstream::{Connector, Upstream};
 use crate::websocket;
 
-/// The body of an answer, from a host or from the proxy itself.
-pub(crate) type Answer = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+/// The body of a response, from a host or from the proxy itself.
+pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Connections to hosts.
-pub(crate) struct Hosts {
-    /// For clients that use HTTP/2.
+/// The pools of connections to upstream hosts.
+pub(crate) struct ConnectionPools {
+    /// The pool for clients that use HTTP/2.
     any: Client<Connector, OutgoingBody>,
-    /// For those that do not.
+    /// The pool for clients that use HTTP/1.
     http1: Client<Connector, OutgoingBody>,
-    /// Opens a connection for each request.
+    /// A client that opens a new connection for each request.
     fresh: Client<Connector, OutgoingBody>,
 }
 
-impl Hosts {
+impl ConnectionPools {
     pub(crate) fn new(upstream: &Arc<Upstream>) -> Result<Self, rustls::Error> {
-        let client = |protocols: &[&[u8]], kept: usize| {
+        let client = |protocols: &[&[u8]], max_idle: usize| {
             let mut builder = Client::builder(TokioExecutor::new());
             builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
-            builder.pool_idle_timeout(IDLE).pool_max_idle_per_host(kept);
+            builder.pool_idle_timeout(POOL_IDLE_TIMEOUT).pool_max_idle_per_host(max_idle);
             Ok::<_, rustls::Error>(builder.build(Connector::new(upstream, protocols)?))
         };
         Ok(Self {
@@ -53,16 +53,16 @@ impl Hosts {
         })
     }
 
-    async fn ask(&self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, legacy::Error> {
+    async fn send(&self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, legacy::Error> {
         let http1 = request.extensions().get::<FromHttp1>().is_some();
-        let again = copy(&request);
-        let answer = if http1 { &self.http1 } else { &self.any }.request(request).await;
-        match (answer, again) {
+        let retry = copy(&request);
+        let response = if http1 { &self.http1 } else { &self.any }.request(request).await;
+        match (response, retry) {
             // The host may have closed an unused connection just before this request.
-            (Err(error), Some(again)) if !error.is_connect() && Refusal::within(&error).is_none() => {
-                self.fresh.request(again).await
+            (Err(error), Some(retry)) if !error.is_connect() && Refusal::find_in(&error).is_none() => {
+                self.fresh.request(retry).await
             }
-            (answer, _) => answer,
+            (response, _) => response,
         }
     }
 }
@@ -71,7 +71,7 @@ impl Hosts {
 #[derive(Clone)]
 struct FromHttp1;
 
-/// A copy of a request that may be repeated: it changes nothing a second time, and has no body.
+/// Copies a request if it can be retried, which requires an idempotent method and no body.
 fn copy(request: &Request<OutgoingBody>) -> Option<Request<OutgoingBody>> {
     if !request.method().is_idempotent() || !request.body().is_end_stream() {
         return None;
@@ -82,17 +82,17 @@ fn copy(request: &Request<OutgoingBody>) -> Option<Request<OutgoingBody>> {
     Some(copy)
 }
 
-/// A request to a host.
-pub(crate) struct Call {
+/// A request to forward, with its target host.
+pub(crate) struct ForwardRequest {
     /// The keys that the proxy has for this host, if any.
     pub(crate) candidates: Candidates,
     pub(crate) target: Target,
     pub(crate) request: Request<Incoming>,
 }
 
-/// Sends a request to its host, and returns the masked answer.
-pub(crate) async fn forward(shared: &Arc<Shared>, call: Call) -> Result<Response<Answer>, Refusal> {
-    let Call {
+/// Sends a request to its host, and returns the masked response.
+pub(crate) async fn forward(shared: &Arc<ProxyState>, call: ForwardRequest) -> Result<Response<ResponseBody>, Refusal> {
+    let ForwardRequest {
         candidates,
         target,
         request,
@@ -105,39 +105,39 @@ pub(crate) async fn forward(shared: &Arc<Shared>, call: Call) -> Result<Response
     let websocket = request::wants_websocket(&parts.headers);
     let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
 
-    let used = keys::used(candidates, &parts);
-    let bounds: Vec<Arc<Bound>> = used.iter().map(|used| Arc::clone(&used.bound)).collect();
-    let prepared = prepare(shared, &used, &target, &mut parts);
+    let selected = keys::select(candidates, &parts);
+    let bounds: Vec<Arc<Bound>> = selected.iter().map(|key| Arc::clone(&key.bound)).collect();
+    let prepared = prepare(shared, &selected, &target, &mut parts);
     let service = bounds.first().map(AsRef::as_ref);
-    let number = shared.ask(service, method.as_str(), &target, &path, prepared.as_ref().err())?;
-    let Prepared { logins, aws } = prepared?;
+    let number = shared.log_request(service, method.as_str(), &target, &path, prepared.as_ref().err())?;
+    let PreparedKeys { logins, aws } = prepared?;
     let exchange = Exchange::new(number, bounds.clone(), &shared.journal);
     let signed = aws.is_some();
     let body = match aws {
         Some((credentials, scope)) => aws::sign(&mut parts, body, &credentials, &scope).await?,
         None => Either::Left(body),
     };
-    let sent = OutgoingBody {
+    let outgoing = OutgoingBody {
         body,
         exchange: Arc::clone(&exchange),
     };
-    let answer = tokio::select! {
-        answer = shared.hosts.ask(Request::from_parts(parts, sent)) => answer,
+    let response = tokio::select! {
+        response = shared.hosts.send(Request::from_parts(parts, outgoing)) => response,
         () = withdrawn(&logins) => return Err(aborted(&bounds)),
     };
-    let mut answer = answer.map_err(|error| shared.no_answer(&error, &target))?;
-    exchange.answered(answer.status());
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+    let mut response = response.map_err(|error| shared.no_answer(&error, &target))?;
+    exchange.set_status(response.status());
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (true, Some(client)) = (websocket, upgrade) else {
             let error = "it changed the protocol without being asked".to_owned();
             return Err(Refusal::NoAnswer { target, error });
         };
-        let host = hyper::upgrade::on(&mut answer);
+        let host = hyper::upgrade::on(&mut response);
         tokio::spawn(websocket::copy(client, host, logins, exchange));
-        let (head, _) = answer.into_parts();
+        let (head, _) = response.into_parts();
         return Ok(Response::from_parts(head, empty()));
     }
-    let (mut head, body) = answer.into_parts();
+    let (mut head, body) = response.into_parts();
     request::strip_connection(&mut head.headers);
     // AWS gets a signature instead of the key, and returns files as they were stored.
     let decoder = match signed || logins.is_empty() {
@@ -145,60 +145,60 @@ pub(crate) async fn forward(shared: &Arc<Shared>, call: Call) -> Result<Response
         false => Decoder::of(&head.headers)?,
     };
     mask_fields(&mut head.headers, &logins);
-    let body = Received::new(body, decoder, bounds, logins, exchange);
+    let body = MaskedBody::new(body, decoder, bounds, logins, exchange);
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
 /// The keys of a request that is ready to be sent.
-struct Prepared {
-    logins: Vec<Arc<Login>>,
-    /// What remains to be signed, and with which credentials.
+struct PreparedKeys {
+    logins: Vec<Arc<ActiveKey>>,
+    /// The credentials and scope with which the request must still be signed.
     aws: Option<(Credentials, Scope)>,
 }
 
 /// Checks a request and sets the keys.
-fn prepare(shared: &Shared, used: &[SelectedKey], target: &Target, parts: &mut Parts) -> Result<Prepared, Refusal> {
-    let logins = used.iter().map(SelectedKey::login).collect::<Result<Vec<_>, _>>()?;
-    let aws = if used.is_empty() {
+fn prepare(shared: &ProxyState, selected: &[SelectedKey], target: &Target, parts: &mut Parts) -> Result<PreparedKeys, Refusal> {
+    let logins = selected.iter().map(SelectedKey::login).collect::<Result<Vec<_>, _>>()?;
+    let aws = if selected.is_empty() {
         shared.upstream.admit(target)?;
-        parts.uri = request::address(&parts.uri, target, |_| false)?;
+        parts.uri = request::upstream_uri(&parts.uri, target, |_| false)?;
         request::prepare(parts);
         None
     } else {
-        request::method(&parts.method)?;
-        let of_keys = |name: &str| used.iter().any(|used| used.takes(name));
-        parts.uri = request::address(&parts.uri, target, of_keys)?;
+        request::check_method(&parts.method)?;
+        let is_key_parameter = |name: &str| selected.iter().any(|key| key.is_key_parameter_name(name));
+        parts.uri = request::upstream_uri(&parts.uri, target, is_key_parameter)?;
         request::prepare(parts);
-        request::ask_for_plain_text(&mut parts.headers);
-        keys::set(&mut parts.headers, used, &logins)?
+        request::disable_compression(&mut parts.headers);
+        keys::set(&mut parts.headers, selected, &logins)?
     };
-    request::without_placeholder(parts, &shared.placeholders)?;
-    for used in used {
-        used.bound
+    request::check_no_placeholder(parts, &shared.placeholders)?;
+    for key in selected {
+        key.bound
             .rules
-            .take(&used.bound.service.name, &parts.method, &parts.uri)?;
+            .admit_request(&key.bound.service.name, &parts.method, &parts.uri)?;
     }
-    Ok(Prepared { logins, aws })
+    Ok(PreparedKeys { logins, aws })
 }
 
-pub(crate) fn empty() -> Answer {
+pub(crate) fn empty() -> ResponseBody {
     Full::default().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The answer to a refused request, in the format that clients of most APIs display.
-pub(crate) fn refused(refusal: &Refusal) -> Response<Answer> {
+/// Builds the response to a refused request, in the format that clients of most APIs display.
+pub(crate) fn refused(refusal: &Refusal) -> Response<ResponseBody> {
     let text = format!("symbolon: {refusal}")
         .replace(['"', '\\'], "'")
         .replace(char::is_control, " ");
     let code = refusal.code();
     let body = format!("{{\"error\":{{\"message\":\"{text}\",\"type\":\"symbolon_refusal\",\"code\":\"{code}\"}}}}\n");
-    let mut answer = Response::new(Full::from(body).map_err(|never| match never {}).boxed_unsync());
-    *answer.status_mut() = refusal.status();
+    let mut response = Response::new(Full::from(body).map_err(|never| match never {}).boxed_unsync());
+    *response.status_mut() = refusal.status();
     let json = http::HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(header::CONTENT_TYPE, json);
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
     if matches!(refusal, Refusal::NoLogin) {
-        let ask = http::HeaderValue::from_static("Basic realm=\"symbolon run\"");
-        answer.headers_mut().insert(header::PROXY_AUTHENTICATE, ask);
+        let challenge = http::HeaderValue::from_static("Basic realm=\"symbolon run\"");
+        response.headers_mut().insert(header::PROXY_AUTHENTICATE, challenge);
     }
-    answer
+    response
 }

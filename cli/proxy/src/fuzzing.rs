@@ -5,8 +5,8 @@ use http::{HeaderName, HeaderValue, Request, header};
 use crate::host::{HTTPS, Target};
 use crate::request;
 
-/// Takes lines: the tunnel's target, the request's target, then header fields. Whatever a request says, it goes to the
-/// tunnel's host, without the parameter that holds a key, and without hop-by-hop fields.
+/// Checks that any request goes to the tunnel's host, without the parameter that holds a key and without hop-by-hop
+/// fields. The input has lines: the tunnel's target, the request's target, and then header fields.
 pub fn request(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
@@ -23,12 +23,12 @@ pub fn request(data: &[u8]) {
             parts.headers.append(name, value);
         }
     }
-    if request::names(&parts, &target).is_err() {
+    if request::check_host(&parts, &target).is_err() {
         return;
     }
     request::strip_connection(&mut parts.headers);
     assert!(!parts.headers.contains_key(header::PROXY_AUTHORIZATION));
-    if let Ok(address) = request::address(&parts.uri, &target, |name| name == "key") {
+    if let Ok(address) = request::upstream_uri(&parts.uri, &target, |name| name == "key") {
         assert_eq!(address.authority().map(ToString::to_string), Some(target.to_string()));
         assert!(
             address

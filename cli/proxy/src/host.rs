@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::limits::HOST_BYTES_MAX;
 
-/// The default port.
+/// The default port of HTTPS.
 pub const HTTPS: u16 = 443;
 
 /// The default port of unencrypted requests.
@@ -24,22 +24,23 @@ pub struct NoHost;
 pub struct Host(String);
 
 impl Host {
-    /// The name, or the address without brackets.
+    /// Returns the name, or the IP address without brackets.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The address, if this is one.
+    /// Returns the IP address, if the host is one.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.0.parse().ok()
     }
 
-    /// The names of this machine, each of which clients use for the others.
+    /// The names of this machine, which clients use interchangeably.
     pub(crate) const THIS_MACHINE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-    /// Whether `pattern` matches this host: its exact name, or `*.domain` for every host below that domain.
+    /// Returns whether `pattern` matches this host. A pattern is an exact name, or `*.domain` for every host below that
+    /// domain.
     #[must_use]
     pub fn is_in(&self, pattern: &str) -> bool {
         match pattern.strip_prefix('*') {
@@ -58,8 +59,8 @@ impl FromStr for Host {
             return Ok(Self(address.to_string()));
         }
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        let letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        let label = |label: &str| !label.is_empty() && label.bytes().all(letter);
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        let label = |label: &str| !label.is_empty() && label.bytes().all(is_allowed);
         if name.len() > HOST_BYTES_MAX || !name.split('.').all(label) {
             return Err(NoHost);
         }
@@ -94,8 +95,8 @@ impl Target {
         // In a bracketed address without a port, the last colon is inside the brackets.
         let (host, port) = match text.rsplit_once(':') {
             Some((host, digits)) if !digits.contains(']') && text.parse::<IpAddr>().is_err() => {
-                let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-                (host, digits.parse().ok().filter(|_| plain).ok_or(NoHost)?)
+                let is_numeric = digits.bytes().all(|byte| byte.is_ascii_digit());
+                (host, digits.parse().ok().filter(|_| is_numeric).ok_or(NoHost)?)
             }
             _ => (text, port),
         };
@@ -123,7 +124,7 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// One host at one port.
+    /// Returns a rule for exactly one host and port.
     #[must_use]
     pub fn only(target: &Target) -> Self {
         Self {
@@ -132,21 +133,21 @@ impl Reach {
         }
     }
 
-    /// Whether the target is one of these hosts.
+    /// Returns whether the target is one of these hosts.
     #[must_use]
     pub fn covers(&self, target: &Target) -> bool {
         // Clients resolve `localhost` themselves, so the target may be a loopback address.
-        let here = self.host == "localhost" && target.host.address().is_some_and(|address| address.is_loopback());
-        self.ports().contains(&target.port) && (here || target.host.is_in(&self.host))
+        let is_loopback_alias = self.host == "localhost" && target.host.address().is_some_and(|address| address.is_loopback());
+        self.ports().contains(&target.port) && (is_loopback_alias || target.host.is_in(&self.host))
     }
 
-    /// Whether it covers this host at any port.
+    /// Returns whether the rule covers this host, regardless of the port.
     #[must_use]
     pub fn is_at(&self, host: &Host) -> bool {
         host.is_in(&self.host)
     }
 
-    /// Whether it is an address of this machine.
+    /// Returns whether the rule names this machine.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
@@ -156,13 +157,14 @@ impl Reach {
                 .is_ok_and(|address| address.is_loopback())
     }
 
-    /// Whether it covers the target without a wildcard: then the user knows where the host is.
+    /// Returns whether the rule covers the target without a wildcard, which shows that the user knows where the host
+    /// is.
     #[must_use]
     pub fn names(&self, target: &Target) -> bool {
         self.covers(target) && !self.host.starts_with('*')
     }
 
-    /// Its ports.
+    /// Returns the ports that the rule allows.
     #[must_use]
     pub fn ports(&self) -> Vec<u16> {
         self.port.map_or_else(|| vec![HTTPS, HTTP], |port| vec![port])
@@ -179,10 +181,10 @@ impl FromStr for Reach {
                 port: None,
             });
         }
-        let (any, rest) = text.strip_prefix("*.").map_or(("", text), |rest| ("*.", rest));
+        let (wildcard, rest) = text.strip_prefix("*.").map_or(("", text), |rest| ("*.", rest));
         let target = Target::parse(rest, 0)?;
         Ok(Self {
-            host: format!("{any}{}", target.host.as_str()),
+            host: format!("{wildcard}{}", target.host.as_str()),
             port: (target.port != 0).then_some(target.port),
         })
     }

@@ -9,36 +9,36 @@ use crate::refusal::Refusal;
 /// A request that is about to be sent or refused.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestStart<'a> {
-    /// Its number in this run, from 1.
+    /// The request's number in this run, starting at 1.
     pub number: u64,
-    /// The service whose key it carries.
+    /// The service whose key the request carries.
     pub service: Option<&'a str>,
-    /// Its method; `CONNECT` for a connection that passes untouched.
+    /// The HTTP method, or `CONNECT` for a connection that is forwarded unmodified.
     pub method: &'a str,
-    /// Where it goes.
+    /// The destination host and port.
     pub target: &'a Target,
-    /// Its path, without parameters, which may be secret.
+    /// The URL path without its parameters, which may be secret.
     pub path: &'a str,
-    /// Why it is refused, if it is.
+    /// The reason why the request is refused, if it is.
     pub refused: Option<&'a Refusal>,
 }
 
-/// The end of a request that was sent.
+/// The outcome of a request that was sent.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestEnd {
-    /// Its number in this run.
+    /// The request's number in this run.
     pub number: u64,
-    /// The answer's status, if one came.
+    /// The HTTP status, if a response arrived.
     pub status: Option<u16>,
-    /// Bytes of its body.
+    /// The size of the request body in bytes.
     pub sent_bytes: u64,
-    /// Bytes of the answer's body.
+    /// The size of the response body in bytes.
     pub received_bytes: u64,
-    /// From its arrival to the last byte of the answer.
+    /// The time from the request's arrival to the last byte of the response.
     pub duration: Duration,
 }
 
-/// A log that keeps nothing, for trials.
+/// A journal that discards everything, for tests of clients.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Nowhere;
 
@@ -56,14 +56,14 @@ pub trait Journal: Send + Sync + 'static {
     ///
     /// # Errors
     /// The entry could not be written; the request is then refused.
-    fn asked(&self, asked: &RequestStart<'_>) -> io::Result<()>;
+    fn asked(&self, request: &RequestStart<'_>) -> io::Result<()>;
 
     /// Logs how a request ended.
-    fn ended(&self, ended: &RequestEnd);
+    fn ended(&self, end: &RequestEnd);
 
-    /// Tells the user something that the program cannot know. It may be reported several times.
+    /// Reports something to the user that the program cannot know. The same note may be passed several times.
     fn note(&self, _: &str) {}
 
-    /// Tells the user why a request got no answer from its host. A reason may be reported several times.
+    /// Reports to the user why a request got no response from its host. The same reason may be passed several times.
     fn failed(&self, _: &Refusal) {}
 }

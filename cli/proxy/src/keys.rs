@@ -1,7 +1,7 @@
-//! Which keys a request uses, and how they get into it.
+//! Selects the keys for a request, and inserts them.
 //!
-//! A program puts its placeholder where its client puts a key. There the proxy sets the key, if it is a field for
-//! logins; anywhere else a server might show or store the key, so a placeholder there is refused.
+//! A program puts its placeholder where its client would put a key. The proxy sets the key there if that is a header
+//! field for credentials. A placeholder anywhere else is refused, because a server might show or store the key.
 
 use std::sync::Arc;
 
@@ -14,11 +14,12 @@ use zeroize::Zeroizing;
 
 use crate::apis::KeyPlacement;
 use crate::aws::Scope;
-use crate::bound::{Bound, Login, Proof, secret_value};
+use crate::bound::{Bound, ActiveKey, AuthMethod, secret_value};
 use crate::refusal::Refusal;
 
-/// Header fields in which APIs accept logins. With a login of its own, a program could send data to another account.
-const LOGINS: [HeaderName; 13] = [
+/// The header fields in which APIs accept credentials. With its own credentials, a program could send data to another
+/// account.
+const CREDENTIAL_HEADERS: [HeaderName; 13] = [
     header::AUTHORIZATION,
     header::COOKIE,
     HeaderName::from_static("x-api-key"),
@@ -34,26 +35,26 @@ const LOGINS: [HeaderName; 13] = [
     HeaderName::from_static("x-auth-key"),
 ];
 
-/// WebSocket clients in browsers cannot set other fields, so some APIs accept a key here.
-const PROTOCOLS: HeaderName = header::SEC_WEBSOCKET_PROTOCOL;
+/// A header field in which some APIs accept a key, because WebSocket clients in browsers cannot set other fields.
+const WEBSOCKET_PROTOCOL_HEADER: HeaderName = header::SEC_WEBSOCKET_PROTOCOL;
 
-/// A key for a request.
+/// A key that was selected for a request.
 pub(crate) struct SelectedKey {
     pub(crate) bound: Arc<Bound>,
     /// The index of the service's site.
     site: usize,
-    /// What an AWS signature is for.
+    /// The scope of the request's AWS signature.
     scope: Option<Scope>,
 }
 
 /// The services with a key for a host, and the index of the site that covers it.
 pub(crate) type Candidates = Vec<(Arc<Bound>, usize)>;
 
-/// The keys whose placeholders the request holds, otherwise the host's usual one. None, if the host has other logins as
-/// well: then the request passes as it is.
-pub(crate) fn used(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> {
-    let mut held = Vec::new();
-    let mut usual = None;
+/// Selects the keys whose placeholders the request contains, or else the host's default key. A host that also accepts
+/// other credentials has no default key, so the request then passes unchanged.
+pub(crate) fn select(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> {
+    let mut referenced = Vec::new();
+    let mut default_key = None;
     for (bound, site) in candidates {
         let place = bound.service.sites.get(site).map(|site| &site.place);
         let (holds, scope) = match place {
@@ -62,92 +63,93 @@ pub(crate) fn used(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> {
                 (scope.is_some(), scope)
             }
             Some(place) => {
-                let in_field = fields(place).any(|name| holds(&parts.headers, &name, &bound.placeholder));
-                (in_field || in_parameter(parts, &bound), None)
+                let in_field = credential_headers(place).any(|name| holds(&parts.headers, &name, &bound.placeholder));
+                (in_field || has_placeholder_parameter(parts, &bound), None)
             }
             None => continue,
         };
-        let asked = matches!(place, Some(KeyPlacement::Aws | KeyPlacement::Placeholder));
-        let used = SelectedKey { bound, site, scope };
+        let needs_placeholder = matches!(place, Some(KeyPlacement::Aws | KeyPlacement::Placeholder));
+        let selected = SelectedKey { bound, site, scope };
         if holds {
-            held.push(used);
-        } else if !asked && usual.is_none() {
-            usual = Some(used);
+            referenced.push(selected);
+        } else if !needs_placeholder && default_key.is_none() {
+            default_key = Some(selected);
         }
     }
-    match held.is_empty() {
-        true => usual.into_iter().collect(),
-        false => held,
+    match referenced.is_empty() {
+        true => default_key.into_iter().collect(),
+        false => referenced,
     }
 }
 
-/// The fields for logins, with the service's own.
-fn fields(place: &KeyPlacement) -> impl Iterator<Item = HeaderName> {
+/// Returns the header fields for credentials, including the service's own.
+fn credential_headers(place: &KeyPlacement) -> impl Iterator<Item = HeaderName> {
     let own = match place {
         KeyPlacement::Header(name) => Some(name.clone()),
         _ => None,
     };
-    LOGINS.into_iter().chain([PROTOCOLS]).chain(own)
+    CREDENTIAL_HEADERS.into_iter().chain([WEBSOCKET_PROTOCOL_HEADER]).chain(own)
 }
 
 fn holds(headers: &HeaderMap, name: &HeaderName, placeholder: &str) -> bool {
     let mut values = headers.get_all(name).iter();
-    values.any(|value| swapped(value.as_bytes(), placeholder, b"").is_some())
+    values.any(|value| substitute_key(value.as_bytes(), placeholder, b"").is_some())
 }
 
-/// Whether a URL parameter for keys holds the placeholder.
-fn in_parameter(parts: &Parts, bound: &Bound) -> bool {
+/// Returns whether a URL parameter for keys contains the placeholder.
+fn has_placeholder_parameter(parts: &Parts, bound: &Bound) -> bool {
     let pairs = parts.uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
-    pairs.any(|(name, value)| value == bound.placeholder && bound.service.key_parameters.iter().any(|own| own == name))
+    pairs.any(|(name, value)| value == bound.placeholder && bound.service.key_parameters.iter().any(|parameter| parameter == name))
 }
 
 impl SelectedKey {
-    /// The key as it is now.
-    pub(crate) fn login(&self) -> Result<Arc<Login>, Refusal> {
+    /// Returns the current key, or the reason why there is none.
+    pub(crate) fn login(&self) -> Result<Arc<ActiveKey>, Refusal> {
         self.bound.login().ok_or_else(|| self.bound.refusal())
     }
 
-    /// Whether a URL parameter of this name can hold the key, so that the request must not have it.
-    pub(crate) fn takes(&self, parameter: &str) -> bool {
+    /// Returns whether a URL parameter of this name can hold the key, so that it must be removed from the request.
+    pub(crate) fn is_key_parameter_name(&self, parameter: &str) -> bool {
         self.scope.as_ref().is_some_and(|scope| scope.replaces(parameter))
             || self.bound.service.key_parameters.iter().any(|name| name == parameter)
     }
 }
 
-/// Sets the keys in a request, and removes all other logins. Returns the credentials of a request that AWS wants signed.
+/// Sets the keys in a request, and removes all other credentials. Returns the AWS credentials if the request must be
+/// signed.
 pub(crate) fn set(
     headers: &mut HeaderMap,
-    used: &[SelectedKey],
-    logins: &[Arc<Login>],
+    selected: &[SelectedKey],
+    logins: &[Arc<ActiveKey>],
 ) -> Result<Option<(Credentials, Scope)>, Refusal> {
     let mut set = HeaderMap::new();
     let mut signed = None;
-    // Hosts with other logins as well keep those.
+    // Hosts that also accept other credentials keep them.
     let mut removed = Vec::new();
-    for (used, login) in used.iter().zip(logins) {
-        let proof = login.proof(used.site);
-        if let (Some(Proof::Aws(credentials)), Some(scope)) = (proof, &used.scope) {
+    for (selected, login) in selected.iter().zip(logins) {
+        let auth_method = login.auth_method(selected.site);
+        if let (Some(AuthMethod::Aws(credentials)), Some(scope)) = (auth_method, &selected.scope) {
             signed = Some((credentials.clone(), scope.clone()));
-            removed.extend(LOGINS);
+            removed.extend(CREDENTIAL_HEADERS);
             continue;
         }
-        let place = used.bound.service.sites.get(used.site).map(|site| &site.place);
+        let place = selected.bound.service.sites.get(selected.site).map(|site| &site.place);
         match place {
             Some(KeyPlacement::Placeholder) => {}
-            Some(KeyPlacement::Header(name)) => removed.extend(LOGINS.into_iter().chain([name.clone()])),
-            _ => removed.extend(LOGINS),
+            Some(KeyPlacement::Header(name)) => removed.extend(CREDENTIAL_HEADERS.into_iter().chain([name.clone()])),
+            _ => removed.extend(CREDENTIAL_HEADERS),
         }
         let before = set.len();
-        for name in place.into_iter().flat_map(fields) {
+        for name in place.into_iter().flat_map(credential_headers) {
             for value in headers.get_all(&name) {
-                if let Some(value) = swapped(value.as_bytes(), &used.bound.placeholder, login.key.expose()) {
+                if let Some(value) = substitute_key(value.as_bytes(), &selected.bound.placeholder, login.key.expose()) {
                     let value = secret_value(value).map_err(|_| Refusal::Unclear("a login field is invalid"))?;
                     set.insert(name.clone(), value);
                 }
             }
         }
-        if let (true, Some(Proof::Field(name, value))) = (set.len() == before, proof) {
+        if let (true, Some(AuthMethod::Field(name, value))) = (set.len() == before, auth_method) {
             set.insert(name.clone(), value.clone());
         }
     }
@@ -162,12 +164,12 @@ pub(crate) fn set(
     Ok(signed)
 }
 
-/// A login field's value with the key in place of the placeholder; `None` if it holds none.
-fn swapped(value: &[u8], placeholder: &str, key: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+/// Returns a header value with the key in place of the placeholder, or `None` if it has no placeholder.
+fn substitute_key(value: &[u8], placeholder: &str, key: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     const BASIC: &[u8] = b"Basic ";
     match value.split_at_checked(BASIC.len()) {
-        Some((scheme, coded)) if scheme.eq_ignore_ascii_case(BASIC) => {
-            let pair = Zeroizing::new(STANDARD.decode(coded.trim_ascii()).ok()?);
+        Some((scheme, encoded)) if scheme.eq_ignore_ascii_case(BASIC) => {
+            let pair = Zeroizing::new(STANDARD.decode(encoded.trim_ascii()).ok()?);
             let pair = replaced(&pair, placeholder.as_bytes(), key)?;
             Some(Zeroizing::new(
                 format!("Basic {}", STANDARD.encode(&*pair)).into_bytes(),
@@ -177,23 +179,23 @@ fn swapped(value: &[u8], placeholder: &str, key: &[u8]) -> Option<Zeroizing<Vec<
     }
 }
 
-/// The text with `new` in place of each `old`; `None` if there is no `old`.
+/// Returns the text with `new` in place of each `old`, or `None` if there is no `old`.
 pub(crate) fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let at = |text: &[u8]| text.windows(old.len().max(1)).position(|part| part == old);
     let mut rest = text;
     // Reserved in full: a growing vector would leave copies of the key in memory.
-    let mut made = Zeroizing::new(Vec::with_capacity(
+    let mut result = Zeroizing::new(Vec::with_capacity(
         text.len() + new.len() * (1 + text.len() / old.len().max(1)),
     ));
     let mut found = false;
     while let Some((before, after)) = at(rest).and_then(|at| rest.split_at_checked(at)) {
-        made.extend_from_slice(before);
-        made.extend_from_slice(new);
+        result.extend_from_slice(before);
+        result.extend_from_slice(new);
         rest = after.get(old.len()..).unwrap_or_default();
         found = true;
     }
-    made.extend_from_slice(rest);
-    found.then_some(made)
+    result.extend_from_slice(rest);
+    found.then_some(result)
 }
 
 #[cfg(test)]
@@ -202,20 +204,20 @@ mod tests {
 
     #[test]
     fn a_key_takes_the_place_of_each_placeholder_in_a_login() {
-        let shown = |text: &str| swapped(text.as_bytes(), "PLACE", b"the-key").map(|made| made.to_vec());
-        assert_eq!(shown("token PLACE").unwrap(), b"token the-key");
+        let substitute = |text: &str| substitute_key(text.as_bytes(), "PLACE", b"the-key").map(|result| result.to_vec());
+        assert_eq!(substitute("token PLACE").unwrap(), b"token the-key");
         assert_eq!(
-            shown("realtime, key.PLACE, PLACE").unwrap(),
+            substitute("realtime, key.PLACE, PLACE").unwrap(),
             b"realtime, key.the-key, the-key"
         );
         let pair = STANDARD.decode(
-            shown(&format!("basic {}", STANDARD.encode("me:PLACE")))
+            substitute(&format!("basic {}", STANDARD.encode("me:PLACE")))
                 .unwrap()
                 .split_off(6),
         );
         assert_eq!(pair.unwrap(), b"me:the-key");
         for other in ["Bearer another", "Basic !", "", "PLAC"] {
-            assert_eq!(shown(other), None, "{other}");
+            assert_eq!(substitute(other), None, "{other}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Lets a program use keys that it never sees.
 //!
-//! [`proxy::Proxy`] listens on loopback while one program runs. It adds the key to requests to each API that has one
-//! [`bound`](bound::Bound), and masks the key in answers ([`mask`]).
+//! [`proxy::Proxy`] listens on loopback while one program runs. It adds the key to the requests for each
+//! [`Bound`](bound::Bound) API, and masks the key in responses ([`mask`]).
 //!
 //! ```text
 //! program ── HTTPS_PROXY ──► CONNECT api.openai.com:443 ─► TLS with a certificate of this run ─┐

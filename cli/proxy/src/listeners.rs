@@ -16,28 +16,28 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use crate::forward::{Answer, Call, empty, forward, refused};
+use crate::forward::{ResponseBody, ForwardRequest, empty, forward, refused};
 use crate::host::{HTTP, HTTPS, Target};
-use crate::limits::{HEADER_BYTES_MAX, QUIET};
-use crate::names::Names;
+use crate::limits::{HEADER_BYTES_MAX, FLUSH_DELAY};
+use crate::names::FakeDns;
 use crate::peer;
-use crate::plain::absolute;
-use crate::proxy::Shared;
+use crate::plain::handle_absolute_url;
+use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
-use crate::tunnel::{End, encrypted, in_tunnel};
+use crate::tunnel::{TunnelEnd, serve_direct_tls, handle_tunneled};
 
 /// The first byte of a TLS handshake.
-const TLS: [u8; 1] = [0x16];
+const TLS_HANDSHAKE_BYTE: [u8; 1] = [0x16];
 
-/// Serves clients that are configured to use the proxy. In the program's own network they need no login.
-pub(crate) async fn open(listener: TcpListener, shared: Arc<Shared>, own_network: bool) {
+/// Serves clients that are configured to use the proxy. In the program's own network, they need no credentials.
+pub(crate) async fn open(listener: TcpListener, shared: Arc<ProxyState>, own_network: bool) {
     loop {
-        let (stream, client) = next(&listener).await;
+        let (stream, client) = accept_next(&listener).await;
         let (shared, client) = (Arc::clone(&shared), (!own_network).then_some(client));
         tokio::spawn(async move {
             let mut first = [0];
             match stream.peek(&mut first).await {
-                Ok(1) if first == TLS => encrypted(shared, stream, client).await,
+                Ok(1) if first == TLS_HANDSHAKE_BYTE => serve_direct_tls(shared, stream, client).await,
                 _ => serve(stream, false, shared, Source::Client(client)).await,
             }
         });
@@ -45,28 +45,28 @@ pub(crate) async fn open(listener: TcpListener, shared: Arc<Shared>, own_network
 }
 
 /// Serves clients that try to reach another host directly.
-pub(crate) async fn catch(listener: TcpListener, shared: Arc<Shared>, names: Arc<Names>) {
+pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, names: Arc<FakeDns>) {
     loop {
-        let (stream, _) = next(&listener).await;
-        let meant = stream.local_addr().ok();
-        let target = meant.and_then(|meant| {
+        let (stream, _) = accept_next(&listener).await;
+        let destination = stream.local_addr().ok();
+        let target = destination.and_then(|destination| {
             Some(Target {
-                host: names.host(meant.ip())?,
-                port: meant.port(),
+                host: names.host(destination.ip())?,
+                port: destination.port(),
             })
         });
         let Some(target) = target else { continue };
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             // A refusal is logged; the client only sees a closed connection.
-            if let Ok(end) = End::of(&shared, &target).await {
+            if let Ok(end) = TunnelEnd::of(&shared, &target).await {
                 end.serve(shared, target, stream).await;
             }
         });
     }
 }
 
-async fn next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+async fn accept_next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         if let Ok((stream, client)) = listener.accept().await {
             // If this fails, small answers are only delayed.
@@ -74,11 +74,11 @@ async fn next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
             return (stream, client);
         }
         // The usual cause is too many open files, so wait until some are closed.
-        sleep(QUIET).await;
+        sleep(FLUSH_DELAY).await;
     }
 }
 
-/// Where requests come from.
+/// The origin of the requests on a connection.
 #[derive(Clone)]
 pub(crate) enum Source {
     /// The program. The client's address is set only if other users of this machine could connect too.
@@ -89,18 +89,18 @@ pub(crate) enum Source {
 
 /// Answers each request on a connection until the client closes it. Connection errors are ignored, since nobody is left
 /// to receive them.
-pub(crate) fn serve<S>(stream: S, http2: bool, shared: Arc<Shared>, from: Source) -> BoxFuture<'static, ()>
+pub(crate) fn serve<S>(stream: S, http2: bool, shared: Arc<ProxyState>, from: Source) -> BoxFuture<'static, ()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let answer = service_fn(move |request| {
+    let handler = service_fn(move |request| {
         let (shared, from) = (Arc::clone(&shared), from.clone());
         async move {
-            let answer = match from {
-                Source::Client(client) => enter(&shared, client, request).await,
-                Source::Tunnel(target) => in_tunnel(&shared, target, request).await,
+            let result = match from {
+                Source::Client(client) => handle_request(&shared, client, request).await,
+                Source::Tunnel(target) => handle_tunneled(&shared, target, request).await,
             };
-            Ok::<_, Infallible>(answer.unwrap_or_else(|refusal| {
+            Ok::<_, Infallible>(result.unwrap_or_else(|refusal| {
                 shared.journal.failed(&refusal);
                 refused(&refusal)
             }))
@@ -111,58 +111,58 @@ where
         if http2 {
             let mut server = http2::Builder::new(TokioExecutor::new());
             server.timer(TokioTimer::new()).max_header_list_size(HEADER_BYTES_MAX);
-            let _ = server.serve_connection(TokioIo::new(stream), answer).await;
+            let _ = server.serve_connection(TokioIo::new(stream), handler).await;
         } else {
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new());
             let _ = server
-                .serve_connection(TokioIo::new(stream), answer)
+                .serve_connection(TokioIo::new(stream), handler)
                 .with_upgrades()
                 .await;
         }
     })
 }
 
-/// A request to the proxy itself.
-async fn enter(
-    shared: &Arc<Shared>,
+/// Authenticates and dispatches a request that is addressed to the proxy itself.
+async fn handle_request(
+    shared: &Arc<ProxyState>,
     client: Option<SocketAddr>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Refusal> {
-    // A client that takes the proxy for an API without TLS, to which it was led.
-    let meant = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let meant = meant.and_then(|host| Target::parse(host, HTTP).ok());
-    let meant = meant.filter(|target| !shared.candidates(target).is_empty());
+) -> Result<Response<ResponseBody>, Refusal> {
+    // A redirected client may treat the proxy as an API without TLS.
+    let destination = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    let destination = destination.and_then(|host| Target::parse(host, HTTP).ok());
+    let destination = destination.filter(|target| !shared.candidates(target).is_empty());
     let is_direct = request.method() != Method::CONNECT && request.uri().scheme().is_none();
-    if is_direct && meant.is_none() {
-        return by_base_url(shared, request).await;
+    if is_direct && destination.is_none() {
+        return handle_base_url(shared, request).await;
     }
     let admitted = match request.headers().get(header::PROXY_AUTHORIZATION) {
         Some(login) => shared.login.ct_eq(&SecretBytes::copy_from(login.as_bytes())),
         // Java cannot log in to a proxy, so a client of the same user is admitted without a login.
-        None => client.is_none_or(|client| peer::has_our_user(client, shared.address)),
+        None => client.is_none_or(|client| peer::is_same_user(client, shared.address)),
     };
     if !admitted {
         return Err(Refusal::NoLogin);
     }
-    if let Some(target) = meant.filter(|_| is_direct) {
-        return in_tunnel(shared, target, request).await;
+    if let Some(target) = destination.filter(|_| is_direct) {
+        return handle_tunneled(shared, target, request).await;
     }
     if request.method() == Method::CONNECT {
         connect(shared, request).await
     } else {
-        absolute(shared, request).await
+        handle_absolute_url(shared, request).await
     }
 }
 
-/// `/TOKEN/service/path…`: the client treats the proxy as the API.
-async fn by_base_url(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Result<Response<Answer>, Refusal> {
-    let given = request
+/// Handles `/TOKEN/service/path…`, where the client treats the proxy as the API.
+async fn handle_base_url(shared: &Arc<ProxyState>, mut request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+    let full_path = request
         .uri()
         .path_and_query()
         .map(|path| path.as_str().to_owned())
         .unwrap_or_default();
-    let mut parts = given.splitn(4, '/').skip(1);
+    let mut parts = full_path.splitn(4, '/').skip(1);
     let token = parts.next().unwrap_or_default();
     if !shared.token.ct_eq(&SecretBytes::copy_from(token.as_bytes())) {
         return Err(Refusal::NoLogin);
@@ -178,7 +178,7 @@ async fn by_base_url(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Re
     *request.uri_mut() = path
         .parse()
         .map_err(|_| Refusal::Unclear("its path cannot be passed on"))?;
-    let call = Call {
+    let call = ForwardRequest {
         candidates: shared.candidates(&target),
         target,
         request,
@@ -186,15 +186,15 @@ async fn by_base_url(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Re
     forward(shared, call).await
 }
 
-/// `CONNECT host:port`.
-async fn connect(shared: &Arc<Shared>, request: Request<Incoming>) -> Result<Response<Answer>, Refusal> {
-    let named = request
+/// Handles `CONNECT host:port`.
+async fn connect(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+    let authority = request
         .uri()
         .authority()
         .map(|host| host.as_str().to_owned())
         .unwrap_or_default();
-    let target = Target::parse(&named, HTTPS).map_err(|_| Refusal::Unclear("its tunnel leads to no host"))?;
-    let end = End::of(shared, &target).await?;
+    let target = Target::parse(&authority, HTTPS).map_err(|_| Refusal::Unclear("its tunnel leads to no host"))?;
+    let end = TunnelEnd::of(shared, &target).await?;
     let (shared, upgrade) = (Arc::clone(shared), hyper::upgrade::on(request));
     tokio::spawn(async move {
         if let Ok(client) = upgrade.await {

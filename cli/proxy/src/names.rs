@@ -7,26 +7,26 @@ use std::sync::{Mutex, PoisonError};
 use tokio::net::UdpSocket;
 
 use crate::host::Host;
-use crate::limits::{NAMES_MAX, QUESTION_BYTES_MAX};
+use crate::limits::{DNS_NAMES_MAX, DNS_QUERY_BYTES_MAX};
 
 /// The first address that is assigned, from 198.18.0.0/15, which no public host uses (RFC 2544).
-const FIRST: u32 = u32::from_be_bytes([198, 18, 0, 1]);
+const FIRST_ADDRESS: u32 = u32::from_be_bytes([198, 18, 0, 1]);
 
 /// Length of a DNS header in bytes.
-const HEADER: usize = 12;
+const HEADER_BYTES: usize = 12;
 
-/// Type A, class IN.
-const ADDRESS: [u8; 4] = [0, 1, 0, 1];
+/// The type and class of a query for an IPv4 address.
+const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
 
-/// The names that the program has looked up. A name's index determines its address.
+/// A DNS server, with the names that the program has looked up. A name's index determines its address.
 #[derive(Default)]
-pub(crate) struct Names(Mutex<Vec<Host>>);
+pub(crate) struct FakeDns(Mutex<Vec<Host>>);
 
-impl Names {
-    /// The host to which an address is assigned, or the address itself.
+impl FakeDns {
+    /// Returns the host to which an address is assigned, or else the address itself.
     pub(crate) fn host(&self, address: IpAddr) -> Option<Host> {
         let known = match address {
-            IpAddr::V4(address) => u32::from(address).checked_sub(FIRST),
+            IpAddr::V4(address) => u32::from(address).checked_sub(FIRST_ADDRESS),
             IpAddr::V6(_) => None,
         };
         let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,23 +34,23 @@ impl Names {
         known.or_else(|| address.to_string().parse().ok())
     }
 
-    /// The address that is assigned to a host; `None` if no address is left.
+    /// Returns the address of a host, and assigns one if necessary. Returns `None` if no address is left.
     fn address(&self, host: Host) -> Option<Ipv4Addr> {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = match names.iter().position(|known| *known == host) {
             Some(number) => number,
-            None if names.len() < NAMES_MAX => {
+            None if names.len() < DNS_NAMES_MAX => {
                 names.push(host);
                 names.len() - 1
             }
             None => return None,
         };
-        Some(Ipv4Addr::from(FIRST + u32::try_from(number).ok()?))
+        Some(Ipv4Addr::from(FIRST_ADDRESS + u32::try_from(number).ok()?))
     }
 
-    /// Answers until the socket fails.
+    /// Answers queries until the socket fails.
     pub(crate) async fn answer(&self, socket: &UdpSocket) {
-        let mut question = [0; QUESTION_BYTES_MAX];
+        let mut question = [0; DNS_QUERY_BYTES_MAX];
         while let Ok((length, client)) = socket.recv_from(&mut question).await {
             if let Some(answer) = question.get(..length).and_then(|question| self.reply(question)) {
                 // A client that gets no answer retries.
@@ -59,14 +59,14 @@ impl Names {
         }
     }
 
-    /// The answer to a message, if it is a query (RFC 1035, section 4).
+    /// Returns the reply to a message, if it is a query (RFC 1035, section 4).
     fn reply(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (id, questions) = (message.get(..2)?, message.get(4..6)?);
         let is_question = message.get(2)? & 0x80 == 0;
         if !is_question || questions != [0, 1] {
             return None;
         }
-        let (mut labels, mut at) = (Vec::new(), HEADER);
+        let (mut labels, mut at) = (Vec::new(), HEADER_BYTES);
         loop {
             let length = usize::from(*message.get(at)?);
             at += 1;
@@ -76,10 +76,10 @@ impl Names {
             labels.push(std::str::from_utf8(message.get(at..at + length)?).ok()?);
             at += length;
         }
-        let (question, kind) = (message.get(HEADER..at + 4)?, message.get(at..at + 4)?);
+        let (question, kind) = (message.get(HEADER_BYTES..at + 4)?, message.get(at..at + 4)?);
         let host: Option<Host> = labels.join(".").parse().ok();
         // A query for another record type gets an answer without a record: the name exists.
-        let address = host.filter(|_| kind == ADDRESS).and_then(|host| self.address(host));
+        let address = host.filter(|_| kind == TYPE_A_CLASS_IN).and_then(|host| self.address(host));
 
         let mut reply = id.to_vec();
         // Flags: a response, recursion available, no error. Counts: one question, zero or one answer.
@@ -87,8 +87,8 @@ impl Names {
         reply.extend(question);
         if let Some(address) = address {
             // A pointer to the name in the question. The answer is valid for one minute.
-            reply.extend([0xc0, HEADER as u8]);
-            reply.extend(ADDRESS);
+            reply.extend([0xc0, HEADER_BYTES as u8]);
+            reply.extend(TYPE_A_CLASS_IN);
             reply.extend([0, 0, 0, 60, 0, 4]);
             reply.extend(address.octets());
         }
@@ -112,12 +112,12 @@ mod tests {
 
     #[test]
     fn each_name_has_an_address_that_leads_back_to_it() {
-        let names = Names::default();
-        let asked = question("API.example.com", 1);
-        let reply = names.reply(&asked).unwrap();
+        let names = FakeDns::default();
+        let query = question("API.example.com", 1);
+        let reply = names.reply(&query).unwrap();
         assert_eq!(
-            (&reply[..2], reply[7], &reply[12..asked.len()]),
-            (&[7, 9][..], 1, &asked[12..])
+            (&reply[..2], reply[7], &reply[12..query.len()]),
+            (&[7, 9][..], 1, &query[12..])
         );
         assert_eq!(reply[reply.len() - 4..], [198, 18, 0, 1]);
         assert_eq!(names.reply(&question("b.com", 1)).unwrap().last(), Some(&2));
@@ -133,10 +133,10 @@ mod tests {
     fn a_message_that_is_no_question_gets_no_answer() {
         let whole = question("api.example.com", 1);
         for length in 0..whole.len() {
-            assert_eq!(Names::default().reply(&whole[..length]), None);
+            assert_eq!(FakeDns::default().reply(&whole[..length]), None);
         }
         let mut answer = whole;
         answer[2] |= 0x80;
-        assert_eq!(Names::default().reply(&answer), None);
+        assert_eq!(FakeDns::default().reply(&answer), None);
     }
 }

@@ -1,10 +1,10 @@
-//! Identifies local clients that cannot log in.
+//! Identifies local clients that cannot send proxy credentials.
 
 use std::fs;
 use std::net::{SocketAddr, SocketAddrV4};
 
-/// Whether the same user owns both ends of a connection on this machine.
-pub(crate) fn has_our_user(client: SocketAddr, proxy: SocketAddr) -> bool {
+/// Returns whether the same user owns both ends of a connection on this machine.
+pub(crate) fn is_same_user(client: SocketAddr, proxy: SocketAddr) -> bool {
     let (SocketAddr::V4(client), SocketAddr::V4(proxy)) = (client, proxy) else {
         return false;
     };
@@ -17,16 +17,16 @@ pub(crate) fn has_our_user(client: SocketAddr, proxy: SocketAddr) -> bool {
     ours.is_some() && user(client, proxy) == ours
 }
 
-/// The id of the user who owns the end at `local`.
+/// Returns the id of the user who owns the socket at `local`.
 fn user(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<&str> {
-    let shown = |at: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(at.ip().octets()), at.port());
-    let (local, remote) = (shown(local), shown(remote));
+    let to_hex = |address: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let (local, remote) = (to_hex(local), to_hex(remote));
     table.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
         // An IPv4-mapped IPv6 address ends with the IPv4 address.
-        let found = columns.next()?.ends_with(&local) && columns.next()?.ends_with(&remote);
+        let is_match = columns.next()?.ends_with(&local) && columns.next()?.ends_with(&remote);
         // Skips the state, queues, timer and retransmissions.
-        found.then(|| columns.nth(4)).flatten()
+        is_match.then(|| columns.nth(4)).flatten()
     })
 }
 
@@ -41,8 +41,8 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let _accepted = listener.accept().unwrap();
         let (client, proxy) = (client.local_addr().unwrap(), listener.local_addr().unwrap());
-        assert!(has_our_user(client, proxy));
-        assert!(!has_our_user("127.0.0.1:1".parse().unwrap(), proxy));
+        assert!(is_same_user(client, proxy));
+        assert!(!is_same_user("127.0.0.1:1".parse().unwrap(), proxy));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Requests that name the whole address, as clients send them to a proxy without opening a tunnel.
+//! Handles requests with an absolute URL, which clients send to a proxy without opening a tunnel.
 
 use std::sync::Arc;
 
@@ -8,35 +8,36 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 
 use crate::exchange::{Exchange, OutgoingBody};
-use crate::forward::Answer;
+use crate::forward::ResponseBody;
 use crate::host::{HTTP, HTTPS, Target};
-use crate::proxy::Shared;
+use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
 use crate::request;
-use crate::tunnel::in_tunnel;
-use crate::upstream::company;
+use crate::tunnel::handle_tunneled;
+use crate::upstream::connect_to_proxy;
 
-/// `GET http://host/…`: forwarded without a key. `GET https://host/…`: as in a tunnel, which some clients do not open.
-pub(crate) async fn absolute(shared: &Arc<Shared>, request: Request<Incoming>) -> Result<Response<Answer>, Refusal> {
+/// Forwards `GET http://host/…` without a key. Handles `GET https://host/…` like a request in a tunnel, which some
+/// clients do not open.
+pub(crate) async fn handle_absolute_url(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
     let (scheme, host) = (request.uri().scheme_str(), request.uri().authority());
     let host = host.ok_or(Refusal::Unclear("it names no host"))?;
     let target = |port| Target::parse(host.as_str(), port).map_err(|_| Refusal::Unclear("it names no host"));
     match scheme {
-        Some("https" | "wss") => in_tunnel(shared, target(HTTPS)?, request).await,
-        Some("http" | "ws") => plain(shared, target(HTTP)?, request).await,
+        Some("https" | "wss") => handle_tunneled(shared, target(HTTPS)?, request).await,
+        Some("http" | "ws") => forward_plain(shared, target(HTTP)?, request).await,
         _ => Err(Refusal::Unclear("its address begins with neither http:// nor https://")),
     }
 }
 
-async fn plain(shared: &Arc<Shared>, target: Target, request: Request<Incoming>) -> Result<Response<Answer>, Refusal> {
+async fn forward_plain(shared: &Arc<ProxyState>, target: Target, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
     let (mut parts, body) = request.into_parts();
     let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
     request::strip_connection(&mut parts.headers);
     let checked = shared
         .upstream
         .admit(&target)
-        .and_then(|()| request::without_placeholder(&parts, &shared.placeholders));
-    let number = shared.ask(None, method.as_str(), &target, &path, checked.as_ref().err())?;
+        .and_then(|()| request::check_no_placeholder(&parts, &shared.placeholders));
+    let number = shared.log_request(None, method.as_str(), &target, &path, checked.as_ref().err())?;
     checked?;
     let exchange = Exchange::new(number, Vec::new(), &shared.journal);
 
@@ -46,7 +47,7 @@ async fn plain(shared: &Arc<Shared>, target: Target, request: Request<Incoming>)
         error: Arc::new(error),
     };
     let stream = match &proxy {
-        Some(proxy) => company(&*shared.upstream.network, proxy.uri())
+        Some(proxy) => connect_to_proxy(&*shared.upstream.network, proxy.uri())
             .await
             .map_err(unreachable)?,
         None => shared.upstream.dial(&target).await?,
@@ -67,19 +68,19 @@ async fn plain(shared: &Arc<Shared>, target: Target, request: Request<Incoming>)
         .map_err(no_answer)?;
     // `send_request` and the answer's body report errors of the connection.
     tokio::spawn(connection);
-    let sent = OutgoingBody {
+    let outgoing = OutgoingBody {
         body: Either::Left(body),
         exchange: Arc::clone(&exchange),
     };
-    let answer = sender
-        .send_request(Request::from_parts(parts, sent))
+    let response = sender
+        .send_request(Request::from_parts(parts, outgoing))
         .await
         .map_err(no_answer)?;
-    exchange.answered(answer.status());
-    let (mut head, body) = answer.into_parts();
+    exchange.set_status(response.status());
+    let (mut head, body) = response.into_parts();
     request::strip_connection(&mut head.headers);
     let counted = body.map_frame(move |frame| {
-        exchange.passed(0, frame.data_ref().map_or(0, |data| data.len() as u64));
+        exchange.count_passthrough(0, frame.data_ref().map_or(0, |data| data.len() as u64));
         frame
     });
     Ok(Response::from_parts(head, counted.map_err(Into::into).boxed_unsync()))

@@ -16,17 +16,17 @@ use tokio::task::JoinHandle;
 
 use crate::authority::{Authority, NoCertificate};
 use crate::bound::Bound;
-use crate::forward::Hosts;
+use crate::forward::ConnectionPools;
 use crate::host::{Host, Target};
 use crate::journal::{Journal, RequestStart};
 use crate::keys::Candidates;
 use crate::listeners;
-use crate::names::Names;
+use crate::names::FakeDns;
 use crate::refusal::Refusal;
 use crate::upstream::Upstream;
 
-/// Length of a run's token in letters: 190 bits.
-const TOKEN_LETTERS: usize = 32;
+/// The length of a run's token in characters, which gives 190 bits.
+const TOKEN_CHARS: usize = 32;
 
 /// The proxy's own name in certificates.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
@@ -34,7 +34,7 @@ pub(crate) const LOOPBACK: &str = "127.0.0.1";
 /// The program's user name at the proxy.
 const USER: &str = "run";
 
-/// Why a proxy cannot start.
+/// The reason why a proxy cannot start.
 #[derive(Debug, Error)]
 pub enum NotStarted {
     /// Two services have the same name.
@@ -52,7 +52,7 @@ pub enum NotStarted {
 }
 
 /// State that all connections share.
-pub(crate) struct Shared {
+pub(crate) struct ProxyState {
     pub(crate) bound: Vec<Arc<Bound>>,
     pub(crate) placeholders: Vec<String>,
     pub(crate) authority: Authority,
@@ -63,16 +63,16 @@ pub(crate) struct Shared {
     /// The expected `Proxy-Authorization` field, made from the token.
     pub(crate) login: SecretBytes,
     pub(crate) upstream: Arc<Upstream>,
-    pub(crate) hosts: Hosts,
+    pub(crate) hosts: ConnectionPools,
     pub(crate) journal: Arc<dyn Journal>,
-    asked: AtomicU64,
+    request_count: AtomicU64,
 }
 
-/// Listens on loopback until it is dropped.
+/// The credential proxy of one run. It listens on loopback until it is dropped.
 pub struct Proxy {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     token: String,
-    accepting: Mutex<Vec<JoinHandle<()>>>,
+    accept_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// Sockets in the program's own network namespace, where every address leads to them.
@@ -103,80 +103,81 @@ impl Proxy {
         // The proxy also answers as itself, for clients that encrypt the connection to a base URL.
         let hosts = sites.map(|site| site.host.as_str()).chain([LOOPBACK]);
         let authority = Authority::new(hosts)?;
-        let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LETTERS);
+        let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_CHARS);
         let upstream = Arc::new(upstream);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .map_err(NotStarted::Listen)?;
         let address = listener.local_addr().map_err(NotStarted::Listen)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyState {
             placeholders: bound.iter().map(|bound| bound.placeholder.clone()).collect(),
             bound,
             authority,
             address,
             login: SecretBytes::from_vec(format!("Basic {}", STANDARD.encode(format!("{USER}:{token}"))).into_bytes()),
             token: SecretBytes::copy_from(token.as_bytes()),
-            hosts: Hosts::new(&upstream)?,
+            hosts: ConnectionPools::new(&upstream)?,
             upstream,
             journal,
-            asked: AtomicU64::new(0),
+            request_count: AtomicU64::new(0),
         });
-        let accepting = tokio::spawn(listeners::open(listener, Arc::clone(&shared), false));
+        let accept_tasks = tokio::spawn(listeners::open(listener, Arc::clone(&shared), false));
         Ok(Self {
             shared,
             token,
-            accepting: Mutex::new(vec![accepting]),
+            accept_tasks: Mutex::new(vec![accept_tasks]),
         })
     }
 
-    /// Serves the program in its own network, and there alone: other programs of the same user must not use its keys.
+    /// Serves the program in its own network, and stops listening anywhere else, because other programs of the same
+    /// user must not use its keys.
     pub fn serve(&self, network: OwnNetwork) {
-        let names = Arc::new(Names::default());
+        let names = Arc::new(FakeDns::default());
         let shared = || Arc::clone(&self.shared);
         let OwnNetwork {
-            names: questions,
+            names: dns_socket,
             proxy,
             any,
         } = network;
-        let answers = Arc::clone(&names);
-        let mut serving = vec![
-            tokio::spawn(async move { answers.answer(&questions).await }),
+        let dns_server = Arc::clone(&names);
+        let mut tasks = vec![
+            tokio::spawn(async move { dns_server.answer(&dns_socket).await }),
             tokio::spawn(listeners::open(proxy, shared(), true)),
         ];
-        serving.extend(
+        tasks.extend(
             any.into_iter()
-                .map(|listener| tokio::spawn(listeners::catch(listener, shared(), Arc::clone(&names)))),
+                .map(|listener| tokio::spawn(listeners::intercept(listener, shared(), Arc::clone(&names)))),
         );
-        let mut accepting = self.accepting.lock().unwrap_or_else(PoisonError::into_inner);
-        accepting.drain(..).for_each(|outside| outside.abort());
-        accepting.extend(serving);
+        let mut accept_tasks = self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        accept_tasks.drain(..).for_each(|task| task.abort());
+        accept_tasks.extend(tasks);
     }
 
-    /// Where it listens.
+    /// Returns the address on which the proxy listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.shared.address
     }
 
-    /// The value of `HTTPS_PROXY`.
+    /// Returns the value for `HTTPS_PROXY`.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{USER}:{}@{}", self.token, self.address())
     }
 
-    /// The base URL of a service's API, without a path.
+    /// Returns the base URL of a service's API, without a path.
     #[must_use]
     pub fn base_url(&self, service: &str) -> String {
         format!("http://{}/{}/{service}", self.address(), self.token)
     }
 
-    /// The authority that the program has to trust.
+    /// Returns the certificate authority that the program must trust.
     #[must_use]
     pub fn authority(&self) -> &Authority {
         &self.shared.authority
     }
 
-    /// The services, with their keys.
+    /// Returns the services, with their keys.
     #[must_use]
     pub fn bound(&self) -> &[Arc<Bound>] {
         &self.shared.bound
@@ -185,23 +186,23 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        let accepting = self.accepting.lock().unwrap_or_else(PoisonError::into_inner);
-        accepting.iter().for_each(JoinHandle::abort);
+        let accept_tasks = self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        accept_tasks.iter().for_each(JoinHandle::abort);
         for bound in &self.shared.bound {
             bound.withdraw();
         }
     }
 }
 
-impl Shared {
-    /// The services that have a key for a host.
+impl ProxyState {
+    /// Returns the services that have a key for a host.
     pub(crate) fn candidates(&self, target: &Target) -> Candidates {
         let covers = |bound: &Arc<Bound>| Some((Arc::clone(bound), bound.site(target)?));
         self.bound.iter().filter_map(covers).collect()
     }
 
-    /// The host with a key that a client means by its name alone.
-    pub(crate) fn named(&self, host: &Host) -> Option<Target> {
+    /// Returns the target with a key that has this host name, for a client that gives no port.
+    pub(crate) fn target_for_host(&self, host: &Host) -> Option<Target> {
         let sites = self.bound.iter().flat_map(|bound| &bound.service.sites);
         let mut targets = sites.map(|site| Target {
             host: host.clone(),
@@ -211,7 +212,7 @@ impl Shared {
     }
 
     /// Logs a request before it is sent, and returns its number.
-    pub(crate) fn ask(
+    pub(crate) fn log_request(
         &self,
         bound: Option<&Bound>,
         method: &str,
@@ -219,9 +220,9 @@ impl Shared {
         path: &str,
         refused: Option<&Refusal>,
     ) -> Result<u64, Refusal> {
-        let number = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.request_count.fetch_add(1, Ordering::Relaxed) + 1;
         let service = bound.map(|bound| bound.service.name.as_str());
-        let asked = RequestStart {
+        let request = RequestStart {
             number,
             service,
             method,
@@ -233,14 +234,14 @@ impl Shared {
             self.journal.failed(refusal);
         }
         self.journal
-            .asked(&asked)
+            .asked(&request)
             .map_err(|error| Refusal::Unrecorded(Arc::new(error)))?;
         Ok(number)
     }
 
-    /// Why no answer came: the proxy's own refusal if there is one, otherwise the root cause.
+    /// Returns why a request got no response: the proxy's own refusal if there is one, otherwise the root cause.
     pub(crate) fn no_answer(&self, error: &(dyn std::error::Error + 'static), target: &Target) -> Refusal {
-        if let Some(refusal) = Refusal::within(error) {
+        if let Some(refusal) = Refusal::find_in(error) {
             return refusal.clone();
         }
         let mut cause = error;

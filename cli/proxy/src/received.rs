@@ -1,4 +1,4 @@
-//! The body of an answer on its way to the program: masked as it arrives, and cut off when the key is withdrawn.
+//! The body of a response on its way to the program. It is masked as it arrives, and cut off when the key is withdrawn.
 
 use std::future::Future;
 use std::io::Write;
@@ -13,21 +13,21 @@ use http::{HeaderMap, HeaderValue, header};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep};
 
-use crate::bound::{Bound, Login, aborted};
+use crate::bound::{Bound, ActiveKey, aborted};
 use crate::exchange::Exchange;
-use crate::limits::QUIET;
+use crate::limits::FLUSH_DELAY;
 use crate::mask::{Mask, Stream};
 use crate::refusal::Refusal;
 
-/// Looks into an answer that an API compressed although the request asked for an uncompressed one, as some return files
-/// in the form in which they were stored. The program gets it as it is, unless it holds the key.
+/// A decompressor for a response that an API compressed although the request asked for none, as some do for stored
+/// files. The program gets the compressed response unchanged, unless it contains the key.
 pub(crate) enum Decoder {
     Gzip(MultiGzDecoder<Vec<u8>>),
     Deflate(ZlibDecoder<Vec<u8>>),
 }
 
 impl Decoder {
-    /// The decoder that the answer needs, if any.
+    /// Returns the decoder that the response needs, if any.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
         let mut methods = headers.get_all(header::CONTENT_ENCODING).iter();
         let (Some(method), None) = (methods.next(), methods.next()) else {
@@ -63,70 +63,70 @@ impl Decoder {
 }
 
 /// Masks the key in the header fields of an answer.
-pub(crate) fn mask_fields(headers: &mut HeaderMap, logins: &[Arc<Login>]) {
+pub(crate) fn mask_fields(headers: &mut HeaderMap, logins: &[Arc<ActiveKey>]) {
     for login in logins {
         for value in headers.values_mut() {
-            let shown = login.masked.whole(value.as_bytes(), Mask::EachByte);
-            if shown != value.as_bytes() {
-                *value = HeaderValue::from_bytes(&shown).unwrap_or(HeaderValue::from_static("***"));
+            let output = login.masked.whole(value.as_bytes(), Mask::EachByte);
+            if output != value.as_bytes() {
+                *value = HeaderValue::from_bytes(&output).unwrap_or(HeaderValue::from_static("***"));
             }
         }
     }
 }
 
 /// Completes once one of the keys is withdrawn; never without keys.
-pub(crate) fn withdrawn(logins: &[Arc<Login>]) -> impl Future<Output = ()> + Send + use<> {
-    let each: Vec<_> = logins
+pub(crate) fn withdrawn(logins: &[Arc<ActiveKey>]) -> impl Future<Output = ()> + Send + use<> {
+    let cancellations: Vec<_> = logins
         .iter()
         .map(|login| Box::pin(login.withdrawn.clone().cancelled_owned()))
         .collect();
     async move {
-        match each.is_empty() {
+        match cancellations.is_empty() {
             true => std::future::pending().await,
-            false => drop(select_all(each).await),
+            false => drop(select_all(cancellations).await),
         }
     }
 }
 
 /// Masks several keys, one after the other, with a `*` for each byte.
-pub(crate) struct Streams(Vec<Stream>);
+pub(crate) struct KeyMasks(Vec<Stream>);
 
-impl Streams {
-    pub(crate) fn of(logins: &[Arc<Login>]) -> Self {
+impl KeyMasks {
+    pub(crate) fn of(logins: &[Arc<ActiveKey>]) -> Self {
         Self(logins.iter().map(|login| login.masked.stream(Mask::EachByte)).collect())
     }
 
     /// Takes bytes, and returns what may be shown.
     pub(crate) fn push(&mut self, data: Bytes) -> Bytes {
         self.0.iter_mut().fold(data, |data, mask| {
-            let mut shown = Vec::with_capacity(data.len());
-            mask.push(&data, &mut shown);
-            shown.into()
+            let mut output = Vec::with_capacity(data.len());
+            mask.push(&data, &mut output);
+            output.into()
         })
     }
 
     /// Returns the bytes held back that reveal nothing.
     pub(crate) fn pause(&mut self) -> Bytes {
         self.0.iter_mut().fold(Bytes::new(), |data, mask| {
-            let mut shown = Vec::new();
-            mask.push(&data, &mut shown);
-            mask.pause(&mut shown);
-            shown.into()
+            let mut output = Vec::new();
+            mask.push(&data, &mut output);
+            mask.pause(&mut output);
+            output.into()
         })
     }
 
-    /// Returns the rest.
+    /// Ends the streams, and returns the bytes that were held back.
     pub(crate) fn finish(self) -> Bytes {
         self.0.into_iter().fold(Bytes::new(), |data, mut mask| {
-            let mut shown = Vec::new();
-            mask.push(&data, &mut shown);
-            mask.finish(&mut shown);
-            shown.into()
+            let mut output = Vec::new();
+            mask.push(&data, &mut output);
+            mask.finish(&mut output);
+            output.into()
         })
     }
 
-    /// Whether something is held back.
-    pub(crate) fn hold(&self) -> bool {
+    /// Returns whether any bytes are held back.
+    pub(crate) fn holds_back(&self) -> bool {
         self.0.iter().any(Stream::holds)
     }
 
@@ -135,37 +135,37 @@ impl Streams {
     }
 }
 
-/// The body of an answer.
-pub(crate) struct Received {
+/// A response body in which the keys are masked.
+pub(crate) struct MaskedBody {
     body: Incoming,
     decoder: Option<Decoder>,
-    /// Compressed data whose content may begin a key.
-    kept: Vec<u8>,
-    logins: Vec<Arc<Login>>,
-    /// `None` after the end of the body.
-    masks: Option<Streams>,
+    /// Compressed data that is held back, because its content may be the start of a key.
+    withheld: Vec<u8>,
+    logins: Vec<Arc<ActiveKey>>,
+    /// The masking streams, or `None` after the end of the body.
+    masks: Option<KeyMasks>,
     trailers: Option<HeaderMap>,
-    quiet: Option<Pin<Box<Sleep>>>,
+    flush_timer: Option<Pin<Box<Sleep>>>,
     withdrawn: BoxFuture<'static, ()>,
     exchange: Arc<Exchange>,
     bounds: Vec<Arc<Bound>>,
 }
 
-impl Received {
+impl MaskedBody {
     pub(crate) fn new(
         body: Incoming,
         decoder: Option<Decoder>,
         bounds: Vec<Arc<Bound>>,
-        logins: Vec<Arc<Login>>,
+        logins: Vec<Arc<ActiveKey>>,
         exchange: Arc<Exchange>,
     ) -> Self {
         Self {
             body,
             decoder,
-            kept: Vec::new(),
-            masks: Some(Streams::of(&logins)),
+            withheld: Vec::new(),
+            masks: Some(KeyMasks::of(&logins)),
             trailers: None,
-            quiet: None,
+            flush_timer: None,
             withdrawn: Box::pin(withdrawn(&logins)),
             logins,
             exchange,
@@ -174,7 +174,7 @@ impl Received {
     }
 
     /// Takes bytes, and returns those that the program may see now.
-    fn show(&mut self, data: Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+    fn process_chunk(&mut self, data: Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         self.exchange.receive(data.len())?;
         let Some(masks) = &mut self.masks else {
             return Ok(data);
@@ -183,14 +183,14 @@ impl Received {
             return Ok(masks.push(data));
         };
         masks.push(decoder.push(&data)?.into());
-        self.kept.extend_from_slice(&data);
+        self.withheld.extend_from_slice(&data);
         masks.pause();
         if masks.have_masked() {
-            return Err(self.exchange.breaks_off(Refusal::KeyInside).into());
+            return Err(self.exchange.report_abort(Refusal::KeyInside).into());
         }
-        Ok(match masks.hold() {
+        Ok(match masks.holds_back() {
             true => Bytes::new(),
-            false => std::mem::take(&mut self.kept).into(),
+            false => std::mem::take(&mut self.withheld).into(),
         })
     }
 
@@ -199,28 +199,28 @@ impl Received {
         let Some(masks) = self
             .masks
             .as_mut()
-            .filter(|masks| masks.hold() && self.decoder.is_none())
+            .filter(|masks| masks.holds_back() && self.decoder.is_none())
         else {
             return Bytes::new();
         };
-        let quiet = self.quiet.get_or_insert_with(|| Box::pin(sleep(QUIET)));
-        match quiet.as_mut().poll(cx) {
+        let flush_timer = self.flush_timer.get_or_insert_with(|| Box::pin(sleep(FLUSH_DELAY)));
+        match flush_timer.as_mut().poll(cx) {
             Poll::Ready(()) => masks.pause(),
             Poll::Pending => Bytes::new(),
         }
     }
 
-    /// Returns the rest.
+    /// Ends the masking, and returns the bytes that were held back.
     fn finish(&mut self) -> Bytes {
-        let rest = self.masks.take().map(Streams::finish).unwrap_or_default();
+        let rest = self.masks.take().map(KeyMasks::finish).unwrap_or_default();
         match self.decoder {
-            Some(_) => std::mem::take(&mut self.kept).into(),
+            Some(_) => std::mem::take(&mut self.withheld).into(),
             None => rest,
         }
     }
 }
 
-impl Body for Received {
+impl Body for MaskedBody {
     type Data = Bytes;
     type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -237,13 +237,13 @@ impl Body for Received {
                 Poll::Ready(Some(frame)) => Some(frame?),
                 Poll::Ready(None) => None,
                 Poll::Pending => {
-                    let shown = self.pause(cx);
-                    return if shown.is_empty() { Poll::Pending } else { data(shown) };
+                    let output = self.pause(cx);
+                    return if output.is_empty() { Poll::Pending } else { data(output) };
                 }
             };
-            self.quiet = None;
-            let shown = match frame.map(Frame::into_data) {
-                Some(Ok(bytes)) => self.show(bytes)?,
+            self.flush_timer = None;
+            let output = match frame.map(Frame::into_data) {
+                Some(Ok(bytes)) => self.process_chunk(bytes)?,
                 end => {
                     let rest = self.finish();
                     if let Some(Err(frame)) = end {
@@ -257,14 +257,14 @@ impl Body for Received {
                     rest
                 }
             };
-            if !shown.is_empty() {
-                return data(shown);
+            if !output.is_empty() {
+                return data(output);
             }
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        let held = self.masks.as_ref().is_some_and(Streams::hold) || !self.kept.is_empty();
+        let held = self.masks.as_ref().is_some_and(KeyMasks::holds_back) || !self.withheld.is_empty();
         self.body.is_end_stream() && self.trailers.is_none() && !held
     }
 

@@ -1,5 +1,5 @@
-//! Why the proxy did not send a request or return its answer. The program gets the reason in a form that its client
-//! displays.
+//! The reasons why the proxy does not send a request or return its response. The program gets the reason in a form that
+//! its client displays.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,8 +14,8 @@ use symbolon_http::address::Inner;
 /// Why the proxy refuses a request or an answer.
 #[derive(Debug, Clone, Error)]
 pub enum Refusal {
-    /// The proxy's login is missing or wrong.
-    #[error("this proxy belongs to one run of symbolon, and the request lacks its login")]
+    /// The proxy credentials are missing or wrong.
+    #[error("this proxy belongs to one run of symbolon, and the request lacks its credentials")]
     NoLogin,
     /// Servers could interpret the request in two ways.
     #[error("the request is ambiguous: {0}")]
@@ -65,19 +65,19 @@ pub enum Refusal {
     Withdrawn {
         /// The service.
         service: String,
-        /// Since when, and why.
+        /// The reason, and the time since which it applies.
         why: String,
     },
-    /// No node can tell whether the program may still use the key.
+    /// No node can confirm that the program may still use the key.
     #[error("{service} is closed to this command: {why}")]
     Offline {
         /// The service.
         service: String,
-        /// Since when, and why.
+        /// The reason, and the time since which it applies.
         why: String,
     },
     /// AWS would return the key in another form, which works outside of the run.
-    #[error("{0} would give the command keys that do the same as yours; it may take a role (AssumeRole)")]
+    #[error("{0} would give the command keys equivalent to yours; it may assume a role (AssumeRole)")]
     SameKey(&'static str),
     /// The request holds a placeholder where the API expects no key.
     #[error(
@@ -87,7 +87,7 @@ pub enum Refusal {
     /// The request cannot be signed for AWS.
     #[error("the request cannot be signed: {0}")]
     NotSigned(&'static str),
-    /// This host is closed to the program.
+    /// The program may not reach this host.
     #[error("{0} is closed to this command")]
     Closed(Target),
     /// The name resolves to this machine, a private network or a metadata service.
@@ -105,7 +105,7 @@ pub enum Refusal {
     Unreachable {
         /// Where the request was to go.
         target: Target,
-        /// Why.
+        /// The connection error.
         error: Arc<io::Error>,
     },
     /// The API's answer broke off or was invalid.
@@ -113,7 +113,7 @@ pub enum Refusal {
     NoAnswer {
         /// Where the request went.
         target: Target,
-        /// Why.
+        /// The description of the error.
         error: String,
     },
     /// The program does not trust the run's certificates, or does not use TLS.
@@ -122,7 +122,7 @@ pub enum Refusal {
          let its client read the file that SSL_CERT_FILE names (PHP: curl.cainfo)"
     )]
     NotTrusted {
-        /// The host that it wanted.
+        /// The host that the program requested.
         target: Target,
         /// The error of the TLS handshake.
         error: Arc<io::Error>,
@@ -139,7 +139,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The HTTP status of the answer. Clients retry after 5xx, but not after 403.
+    /// Returns the HTTP status of the response. Clients retry after 5xx, but not after 403.
     #[must_use]
     pub fn status(&self) -> StatusCode {
         match self {
@@ -154,7 +154,7 @@ impl Refusal {
         }
     }
 
-    /// A stable code for programs.
+    /// Returns a stable code for programs.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -182,7 +182,7 @@ impl Refusal {
         }
     }
 
-    /// What it is about: its kind, and the host or service. Repeated refusals of one subject need not be shown.
+    /// Returns the refusal's code with its host or service. Repeated refusals with the same subject need not be shown.
     #[must_use]
     pub fn subject(&self) -> String {
         let about = match self {
@@ -201,7 +201,7 @@ impl Refusal {
         format!("{} {about}", self.code())
     }
 
-    /// The option that would allow the request, if there is one.
+    /// Returns the option that would allow the request, if there is one.
     #[must_use]
     pub fn next(&self) -> Option<String> {
         match self {
@@ -212,14 +212,14 @@ impl Refusal {
         }
     }
 
-    /// The refusal in the chain of another library's error, if there is one.
-    pub(crate) fn within<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Self> {
-        let mut at = Some(error);
-        while let Some(error) = at {
+    /// Returns the refusal in the source chain of another library's error, if there is one.
+    pub(crate) fn find_in<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Self> {
+        let mut current = Some(error);
+        while let Some(error) = current {
             if let Some(refusal) = error.downcast_ref() {
                 return Some(refusal);
             }
-            at = error.source();
+            current = error.source();
         }
         None
     }

@@ -19,7 +19,7 @@ const METHODS: [Method; 7] = [
 ];
 
 /// Hop-by-hop header fields (RFC 9110, 7.6.1), and those that the proxy itself handles.
-const OF_THE_CONNECTION: [HeaderName; 10] = [
+const HOP_BY_HOP_HEADERS: [HeaderName; 10] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -33,7 +33,7 @@ const OF_THE_CONNECTION: [HeaderName; 10] = [
 ];
 
 /// Checks that the request names the host to which its connection leads, and no other.
-pub(crate) fn names(parts: &Parts, target: &Target) -> Result<(), Refusal> {
+pub(crate) fn check_host(parts: &Parts, target: &Target) -> Result<(), Refusal> {
     let in_field = parts.headers.get_all(header::HOST).iter();
     let in_field = in_field.map(|host| host.to_str().unwrap_or("?"));
     let named: Vec<&str> = parts
@@ -59,7 +59,7 @@ pub(crate) fn names(parts: &Parts, target: &Target) -> Result<(), Refusal> {
 }
 
 /// Checks that a request with this method may carry a key.
-pub(crate) fn method(method: &Method) -> Result<(), Refusal> {
+pub(crate) fn check_method(method: &Method) -> Result<(), Refusal> {
     if METHODS.contains(method) {
         Ok(())
     } else {
@@ -67,7 +67,7 @@ pub(crate) fn method(method: &Method) -> Result<(), Refusal> {
     }
 }
 
-/// Whether the client asks to switch to WebSocket.
+/// Returns whether the client asks to switch to WebSocket.
 pub(crate) fn wants_websocket(headers: &HeaderMap) -> bool {
     let upgrade = headers.get(header::UPGRADE);
     upgrade.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
@@ -75,7 +75,7 @@ pub(crate) fn wants_websocket(headers: &HeaderMap) -> bool {
 
 /// Removes hop-by-hop header fields, including those that `Connection` names.
 pub(crate) fn strip_connection(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
+    let listed: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
@@ -83,7 +83,7 @@ pub(crate) fn strip_connection(headers: &mut HeaderMap) {
         .filter_map(|name| name.trim().parse().ok())
         .collect();
     let trailers = headers.get(header::TE).is_some_and(|value| value == "trailers");
-    for name in OF_THE_CONNECTION.iter().chain(&named) {
+    for name in HOP_BY_HOP_HEADERS.iter().chain(&listed) {
         headers.remove(name);
     }
     // gRPC servers require it.
@@ -92,26 +92,26 @@ pub(crate) fn strip_connection(headers: &mut HeaderMap) {
     }
 }
 
-/// The URL of the request at the host, without the parameters that hold a key.
-pub(crate) fn address(uri: &Uri, target: &Target, without: impl Fn(&str) -> bool) -> Result<Uri, Refusal> {
-    let given = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let stays = |parameter: &&str| !without(parameter.split('=').next().unwrap_or_default());
-    let (path, query) = given.split_once('?').unwrap_or((given, ""));
-    let query: Vec<&str> = query.split('&').filter(stays).collect();
-    let rest = if given.contains('?') && query != [""] {
+/// Returns the URL of the request at the host, without the parameters that hold a key.
+pub(crate) fn upstream_uri(uri: &Uri, target: &Target, is_removed: impl Fn(&str) -> bool) -> Result<Uri, Refusal> {
+    let original = uri.path_and_query().map_or("/", PathAndQuery::as_str);
+    let is_kept = |parameter: &&str| !is_removed(parameter.split('=').next().unwrap_or_default());
+    let (path, query) = original.split_once('?').unwrap_or((original, ""));
+    let query: Vec<&str> = query.split('&').filter(is_kept).collect();
+    let rest = if original.contains('?') && query != [""] {
         format!("{path}?{}", query.join("&"))
     } else {
         path.to_owned()
     };
-    let made = Uri::builder()
+    let result = Uri::builder()
         .scheme(Scheme::HTTPS)
         .authority(target.to_string())
         .path_and_query(rest)
         .build();
-    made.map_err(|_| Refusal::Unclear("its path cannot be passed on"))
+    result.map_err(|_| Refusal::Unclear("its path cannot be passed on"))
 }
 
-/// Removes fields of the connection, except those that ask for WebSocket.
+/// Removes the hop-by-hop header fields, except those that ask for WebSocket.
 pub(crate) fn prepare(parts: &mut Parts) {
     let websocket = wants_websocket(&parts.headers);
     strip_connection(&mut parts.headers);
@@ -129,23 +129,23 @@ pub(crate) fn prepare(parts: &mut Parts) {
     parts.version = Version::HTTP_11;
 }
 
-/// Asks for an answer in which the proxy can mask the key.
-pub(crate) fn ask_for_plain_text(headers: &mut HeaderMap) {
+/// Asks for an uncompressed response, in which the proxy can mask the key.
+pub(crate) fn disable_compression(headers: &mut HeaderMap) {
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     // Extensions of WebSocket compress the data.
     headers.remove(header::SEC_WEBSOCKET_EXTENSIONS);
 }
 
 /// Refuses a request that still holds a placeholder.
-pub(crate) fn without_placeholder(parts: &Parts, placeholders: &[String]) -> Result<(), Refusal> {
-    let within = |text: &str| placeholders.iter().any(|placeholder| text.contains(placeholder));
-    if within(&parts.uri.to_string()) {
+pub(crate) fn check_no_placeholder(parts: &Parts, placeholders: &[String]) -> Result<(), Refusal> {
+    let has_placeholder = |text: &str| placeholders.iter().any(|placeholder| text.contains(placeholder));
+    if has_placeholder(&parts.uri.to_string()) {
         return Err(Refusal::Placeholder("the address".to_owned()));
     }
     let field = parts
         .headers
         .iter()
-        .find(|(_, value)| within(&String::from_utf8_lossy(value.as_bytes())));
+        .find(|(_, value)| has_placeholder(&String::from_utf8_lossy(value.as_bytes())));
     match field {
         Some((name, _)) => Err(Refusal::Placeholder(format!("the field '{name}'"))),
         None => Ok(()),

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use thiserror::Error;
 
 /// Variables that may name files with a company's certificates, in addition to the system's.
-const MORE: [&str; 4] = [
+const EXTRA_CA_VARIABLES: [&str; 4] = [
     "NODE_EXTRA_CA_CERTS",
     "REQUESTS_CA_BUNDLE",
     "CURL_CA_BUNDLE",
@@ -26,37 +26,37 @@ pub struct NoRoots(String);
 pub struct Roots(BTreeSet<Vec<u8>>);
 
 impl Roots {
-    /// The system's certificates, or those in `SSL_CERT_FILE`, plus those in files that `NODE_EXTRA_CA_CERTS` and
-    /// similar variables name.
+    /// Loads the system's certificates, or those in `SSL_CERT_FILE`, plus those in the files that `NODE_EXTRA_CA_CERTS`
+    /// and similar variables name.
     ///
     /// # Errors
     /// This machine trusts no certificate authority.
     pub fn of_this_machine(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, NoRoots> {
         let system = rustls_native_certs::load_native_certs();
-        let more = MORE.into_iter().filter_map(variable);
-        let more = more.filter_map(|file| CertificateDer::pem_file_iter(file).ok());
+        let extra = EXTRA_CA_VARIABLES.into_iter().filter_map(variable);
+        let extra = extra.filter_map(|file| CertificateDer::pem_file_iter(file).ok());
         // Entries that cannot be parsed are skipped.
-        let more = more.flatten().filter_map(Result::ok);
-        let all = system
+        let extra = extra.flatten().filter_map(Result::ok);
+        let certificates = system
             .certs
             .into_iter()
-            .chain(more)
+            .chain(extra)
             .map(|certificate| certificate.to_vec());
-        let all: BTreeSet<Vec<u8>> = all.collect();
-        if all.is_empty() {
-            let why = system.errors.first().map(|error| format!(": {error}"));
-            return Err(NoRoots(why.unwrap_or_default()));
+        let certificates: BTreeSet<Vec<u8>> = certificates.collect();
+        if certificates.is_empty() {
+            let reason = system.errors.first().map(|error| format!(": {error}"));
+            return Err(NoRoots(reason.unwrap_or_default()));
         }
-        Ok(Self(all))
+        Ok(Self(certificates))
     }
 
-    /// A single authority, for trials.
+    /// Returns a set with a single authority, for tests of clients.
     #[must_use]
     pub fn only(authority: &CertificateDer<'_>) -> Self {
         Self([authority.to_vec()].into())
     }
 
-    /// The authorities against which certificates of APIs are verified.
+    /// Returns the store against which the certificates of APIs are verified.
     #[must_use]
     pub fn store(&self) -> RootCertStore {
         let mut store = RootCertStore::empty();
@@ -69,35 +69,35 @@ impl Roots {
         store
     }
 
-    /// All certificates and `own` as PEM.
+    /// Returns all certificates and `run_ca` as PEM.
     #[must_use]
-    pub fn pem_with(&self, own: &CertificateDer<'_>) -> String {
-        let all = self.0.iter().map(Vec::as_slice).chain([own.as_ref()]);
-        all.filter_map(|certificate| encode_string("CERTIFICATE", LineEnding::LF, certificate).ok())
+    pub fn pem_with(&self, run_ca: &CertificateDer<'_>) -> String {
+        let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);
+        certificates.filter_map(|certificate| encode_string("CERTIFICATE", LineEnding::LF, certificate).ok())
             .collect()
     }
 
-    /// All certificates and `own` as a Java key store, since Java reads no PEM. The digest at its end stays zero: Java
-    /// checks it only if a password is set.
+    /// Returns all certificates and `run_ca` as a Java key store, because Java cannot read PEM. The digest at its end
+    /// stays zero, because Java checks it only if a password is set.
     #[must_use]
-    pub fn java_with(&self, own: &CertificateDer<'_>) -> Vec<u8> {
-        let all = self.0.iter().map(Vec::as_slice).chain([own.as_ref()]);
+    pub fn java_with(&self, run_ca: &CertificateDer<'_>) -> Vec<u8> {
+        let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);
         let mut store = Vec::new();
-        let word = |store: &mut Vec<u8>, number: usize| store.extend((number as u32).to_be_bytes());
+        let put_u32 = |store: &mut Vec<u8>, number: usize| store.extend((number as u32).to_be_bytes());
         let text = |store: &mut Vec<u8>, text: &str| {
             store.extend((text.len() as u16).to_be_bytes());
             store.extend(text.as_bytes());
         };
         store.extend([0xfe, 0xed, 0xfe, 0xed]);
-        word(&mut store, 2);
-        word(&mut store, self.0.len() + 1);
-        for (number, certificate) in all.enumerate() {
+        put_u32(&mut store, 2);
+        put_u32(&mut store, self.0.len() + 1);
+        for (number, certificate) in certificates.enumerate() {
             // The tag of a trusted certificate. Its date stays zero.
-            word(&mut store, 2);
+            put_u32(&mut store, 2);
             text(&mut store, &format!("symbolon-{number}"));
             store.extend([0; 8]);
             text(&mut store, "X.509");
-            word(&mut store, certificate.len());
+            put_u32(&mut store, certificate.len());
             store.extend(certificate);
         }
         store.extend([0; 20]);

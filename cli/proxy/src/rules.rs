@@ -9,12 +9,12 @@ use thiserror::Error;
 use crate::refusal::Refusal;
 use crate::request;
 
-/// A method and a path.
+/// An `--allow` rule: a method and a path pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allowed {
-    /// `None`: any method.
+    /// The allowed method, or `None` for any method.
     pub method: Option<Method>,
-    /// `*` matches anything within a segment, `**` matches anything.
+    /// The path pattern. `*` matches anything within a segment, and `**` matches anything.
     pub path: String,
 }
 
@@ -38,7 +38,7 @@ impl FromStr for Allowed {
             .map(|method| method.to_ascii_uppercase().parse::<Method>().map_err(|_| BadRule))
             .transpose()?;
         // A misspelt method would match no request.
-        if method.as_ref().is_some_and(|method| request::method(method).is_err()) {
+        if method.as_ref().is_some_and(|method| request::check_method(method).is_err()) {
             return Err(BadRule);
         }
         Ok(Self {
@@ -51,7 +51,7 @@ impl FromStr for Allowed {
 /// The rules of one service, and how much of its limits is used.
 #[derive(Debug, Default)]
 pub struct Rules {
-    /// Empty: any request.
+    /// The allowed requests. An empty list allows any request.
     pub allowed: Vec<Allowed>,
     /// Maximum number of requests.
     pub requests_max: Option<u64>,
@@ -62,7 +62,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Rules whose limits are still unused.
+    /// Creates rules whose limits are still unused.
     #[must_use]
     pub fn new(allowed: Vec<Allowed>, requests_max: Option<u64>, bytes_max: Option<u64>) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl Rules {
     }
 
     /// Counts a request, or refuses it.
-    pub(crate) fn take(&self, service: &str, method: &Method, uri: &Uri) -> Result<(), Refusal> {
+    pub(crate) fn admit_request(&self, service: &str, method: &Method, uri: &Uri) -> Result<(), Refusal> {
         let path = uri.path();
         let covers = |allowed: &Allowed| {
             allowed.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&allowed.path, path)
@@ -86,48 +86,48 @@ impl Rules {
                 path: path.to_owned(),
             });
         }
-        self.pass(service, 0)?;
-        let Some(most) = self.requests_max else { return Ok(()) };
-        let one_more = |made: u64| (made < most).then_some(made + 1);
+        self.count_bytes(service, 0)?;
+        let Some(limit) = self.requests_max else { return Ok(()) };
+        let increment = |count: u64| (count < limit).then_some(count + 1);
         match self
             .requests
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment)
         {
             Ok(_) => Ok(()),
             Err(_) => Err(Refusal::Requests {
                 service: service.to_owned(),
-                most,
+                most: limit,
             }),
         }
     }
 
     /// Counts bytes of a body, or refuses them if they exceed the limit.
-    pub(crate) fn pass(&self, service: &str, bytes: usize) -> Result<(), Refusal> {
-        let Some(most) = self.bytes_max else { return Ok(()) };
+    pub(crate) fn count_bytes(&self, service: &str, bytes: usize) -> Result<(), Refusal> {
+        let Some(limit) = self.bytes_max else { return Ok(()) };
         let bytes = bytes as u64;
-        let passed = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+        let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         // A body may use up the limit exactly. Only the next request, which is checked with 0 bytes, is then refused.
-        if passed > most || (bytes == 0 && passed == most) {
+        if total > limit || (bytes == 0 && total == limit) {
             return Err(Refusal::Bytes {
                 service: service.to_owned(),
-                most,
+                most: limit,
             });
         }
         Ok(())
     }
 }
 
-/// Whether a server could interpret the path differently from how it is written.
+/// Returns whether a server could interpret the path differently from how it is written.
 fn is_ambiguous(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
-    let coded = ["%2e", "%2f", "%5c", "%25", "%00", "%3b"]
+    let is_encoded = ["%2e", "%2f", "%5c", "%25", "%00", "%3b"]
         .iter()
         .any(|code| lower.contains(code));
-    let step = |segment: &str| segment == "." || segment == "..";
-    coded || path.contains([';', '\\']) || path.contains("//") || path.split('/').any(step)
+    let is_dot_segment = |segment: &str| segment == "." || segment == "..";
+    is_encoded || path.contains([';', '\\']) || path.contains("//") || path.split('/').any(is_dot_segment)
 }
 
-/// Whether the pattern matches the whole path.
+/// Returns whether the pattern matches the whole path.
 fn matches(pattern: &str, path: &str) -> bool {
     // Tries each length for a `*`, and then the rest of the pattern.
     let Some((before, after)) = pattern.split_once('*') else {
@@ -136,14 +136,14 @@ fn matches(pattern: &str, path: &str) -> bool {
     let Some(rest) = path.strip_prefix(before) else {
         return false;
     };
-    let (after, most) = match after.strip_prefix('*') {
+    let (after, max_skip) = match after.strip_prefix('*') {
         Some(after) => (after, rest.len()),
         None => (after, rest.find('/').unwrap_or(rest.len())),
     };
     if after.is_empty() {
-        return most == rest.len();
+        return max_skip == rest.len();
     }
-    (0..=most).any(|skipped| rest.get(skipped..).is_some_and(|rest| matches(after, rest)))
+    (0..=max_skip).any(|skipped| rest.get(skipped..).is_some_and(|rest| matches(after, rest)))
 }
 
 #[cfg(test)]
@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn passes(rules: &Rules, method: Method, path: &str) -> bool {
-        rules.take("api", &method, &path.parse().unwrap()).is_ok()
+        rules.admit_request("api", &method, &path.parse().unwrap()).is_ok()
     }
 
     #[test]
@@ -209,10 +209,10 @@ mod tests {
     #[test]
     fn limits_are_enforced() {
         let rules = Rules::new(Vec::new(), Some(2), None);
-        let made = [(); 3].map(|()| passes(&rules, Method::GET, "/"));
-        assert_eq!(made, [true, true, false]);
+        let results = [(); 3].map(|()| passes(&rules, Method::GET, "/"));
+        assert_eq!(results, [true, true, false]);
         let rules = Rules::new(Vec::new(), None, Some(10));
-        assert!(passes(&rules, Method::GET, "/") && rules.pass("api", 10).is_ok());
-        assert!(!passes(&rules, Method::GET, "/") && rules.pass("api", 1).is_err());
+        assert!(passes(&rules, Method::GET, "/") && rules.count_bytes("api", 10).is_ok());
+        assert!(!passes(&rules, Method::GET, "/") && rules.count_bytes("api", 1).is_err());
     }
 }

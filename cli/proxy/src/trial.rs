@@ -1,4 +1,4 @@
-//! An API on loopback that answers like OpenAI's, for trying out clients, for the demo and for measurements. Nothing
+//! A mock API on loopback that responds like OpenAI's, for testing clients, for the demo and for benchmarks. Nothing
 //! leaves the machine.
 
 use std::convert::Infallible;
@@ -26,32 +26,32 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authority::Authority;
 use crate::host::Host;
-use crate::limits::TRIAL_EVENT_EVERY;
+use crate::limits::TRIAL_EVENT_INTERVAL;
 use crate::proxy::NotStarted;
 
-type Answer = UnsyncBoxBody<Bytes, Infallible>;
+type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Number of events in a stream, unless `max_tokens` sets another.
-const EVENTS: u64 = 5;
+const DEFAULT_EVENT_COUNT: u64 = 5;
 
 /// Maximum size of the pieces in which `/bytes/COUNT` is sent.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A request that arrived.
+/// A request that the mock API has received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReceivedRequest {
-    /// Its path.
+    /// The URL path.
     pub path: String,
-    /// Whether it had the key.
+    /// Whether the request carried the expected key.
     pub with_key: bool,
 }
 
-/// Listens until it is dropped.
+/// A mock API, which listens until it is dropped.
 pub struct Trial {
     authority: Authority,
     address: SocketAddr,
     seen: Arc<Mutex<Vec<ReceivedRequest>>>,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 struct Api {
@@ -63,7 +63,7 @@ impl Trial {
     /// Starts an API that answers as this host and expects this key as a bearer token.
     ///
     /// # Errors
-    /// No certificate for the host, or no port on loopback.
+    /// Fails if no certificate can be generated for the host, or no port on loopback is free.
     pub async fn start(host: &Host, key: &[u8]) -> Result<Self, NotStarted> {
         let authority = Authority::new([host.as_str()].into_iter())?;
         let config = authority.answer_as(host)?;
@@ -76,34 +76,34 @@ impl Trial {
             login: SecretBytes::from_vec([b"Bearer ", key].concat()),
             seen: Arc::clone(&seen),
         });
-        let accepting = tokio::spawn(accept(listener, config, api));
+        let accept_task = tokio::spawn(accept(listener, config, api));
         Ok(Self {
             authority,
             address,
             seen,
-            accepting,
+            accept_task,
         })
     }
 
-    /// Where it listens.
+    /// Returns the address on which the API listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The certificate that a client must trust.
+    /// Returns the CA certificate that a client must trust.
     #[must_use]
     pub fn root(&self) -> &CertificateDer<'static> {
         self.authority.der()
     }
 
-    /// The same certificate as PEM.
+    /// Returns the CA certificate as PEM.
     #[must_use]
     pub fn root_pem(&self) -> &str {
         self.authority.pem()
     }
 
-    /// All requests received so far.
+    /// Returns all requests received so far.
     #[must_use]
     pub fn seen(&self) -> Vec<ReceivedRequest> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -112,7 +112,7 @@ impl Trial {
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 
@@ -141,7 +141,7 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, api: Arc<Api>) -> io::R
     served.map_err(io::Error::other)
 }
 
-async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
+async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
     let login = request
         .headers()
         .get(header::AUTHORIZATION)
@@ -155,54 +155,54 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<An
         .await
         .map(|body| body.to_bytes())
         .unwrap_or_default();
-    let (mut status, mut kind) = (StatusCode::OK, "application/json");
+    let (mut status, mut content_type) = (StatusCode::OK, "application/json");
     let body = if !with_key {
         status = StatusCode::UNAUTHORIZED;
-        whole(json!({"error": {"message": "Incorrect API key provided", "code": "invalid_api_key"}}).to_string())
+        full_body(json!({"error": {"message": "Incorrect API key provided", "code": "invalid_api_key"}}).to_string())
     } else if let Some(count) = path.strip_prefix("/bytes/").and_then(|count| count.parse().ok()) {
-        kind = "application/octet-stream";
+        content_type = "application/octet-stream";
         zeros(count)
     } else {
-        let asked: Value = serde_json::from_slice(&body).unwrap_or_default();
-        if asked.get("stream").and_then(Value::as_bool) == Some(true) {
-            kind = "text/event-stream";
-            events(asked.get("max_tokens").and_then(Value::as_u64).unwrap_or(EVENTS))
+        let parameters: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if parameters.get("stream").and_then(Value::as_bool) == Some(true) {
+            content_type = "text/event-stream";
+            events(parameters.get("max_tokens").and_then(Value::as_u64).unwrap_or(DEFAULT_EVENT_COUNT))
         } else {
-            whole(completion("message", "Hello from the API").to_string())
+            full_body(completion("message", "Hello from the API").to_string())
         }
     };
     api.seen
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .push(ReceivedRequest { path, with_key });
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    answer
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response
         .headers_mut()
-        .insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
-    Ok(answer)
+        .insert(header::CONTENT_TYPE, header::HeaderValue::from_static(content_type));
+    Ok(response)
 }
 
-fn whole(text: String) -> Answer {
+fn full_body(text: String) -> ResponseBody {
     Full::from(text + "\n").boxed_unsync()
 }
 
-/// A body of this many bytes.
-fn zeros(count: usize) -> Answer {
-    let pieces = (0..count.div_ceil(PIECE_BYTES)).map(move |piece| {
-        let left = count - piece * PIECE_BYTES;
+/// Returns a body of this many bytes.
+fn zeros(count: usize) -> ResponseBody {
+    let pieces = (0..count.div_ceil(CHUNK_BYTES)).map(move |piece| {
+        let left = count - piece * CHUNK_BYTES;
         Ok(Frame::data(
-            Bytes::from_static(&[b'0'; PIECE_BYTES]).slice(..left.min(PIECE_BYTES)),
+            Bytes::from_static(&[b'0'; CHUNK_BYTES]).slice(..left.min(CHUNK_BYTES)),
         ))
     });
     StreamBody::new(stream::iter(pieces)).boxed_unsync()
 }
 
 /// Streams one word after the other, as a model does.
-fn events(count: u64) -> Answer {
+fn events(count: u64) -> ResponseBody {
     let words = stream::iter(0..count).then(|number| async move {
         if number > 0 {
-            sleep(TRIAL_EVENT_EVERY).await;
+            sleep(TRIAL_EVENT_INTERVAL).await;
         }
         format!("data: {}\n\n", completion("delta", &format!("word{number} ")))
     });

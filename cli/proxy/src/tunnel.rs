@@ -17,32 +17,33 @@ use crate::apis::KeyPlacement;
 use crate::aws;
 use crate::bound::Bound;
 use crate::exchange::Exchange;
-use crate::forward::{Answer, Call, forward};
+use crate::forward::{ResponseBody, ForwardRequest, forward};
 use crate::host::{Host, Target};
 use crate::limits::COPY_BYTES;
 use crate::listeners::{Source, serve};
 use crate::peer;
-use crate::proxy::{LOOPBACK, Shared};
+use crate::proxy::{LOOPBACK, ProxyState};
 use crate::refusal::Refusal;
 use crate::request;
 
-pub(crate) enum End {
+/// The far end of a client's tunnel.
+pub(crate) enum TunnelEnd {
     /// The proxy, in place of an API for which it has a key.
     Proxy,
     /// The host itself.
     Host(TcpStream, Arc<Exchange>),
 }
 
-impl End {
+impl TunnelEnd {
     /// Connects to the host, unless the proxy has a key for it.
-    pub(crate) async fn of(shared: &Arc<Shared>, target: &Target) -> Result<Self, Refusal> {
+    pub(crate) async fn of(shared: &Arc<ProxyState>, target: &Target) -> Result<Self, Refusal> {
         if !shared.candidates(target).is_empty() {
             return Ok(Self::Proxy);
         }
-        let signs = |bound: &Arc<Bound>| bound.service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
-        if aws::is_cluster(&target.host) && shared.bound.iter().any(signs) {
+        let is_aws = |bound: &Arc<Bound>| bound.service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
+        if aws::is_eks_cluster(&target.host) && shared.bound.iter().any(is_aws) {
             shared.journal.note(
-                "a cluster of AWS refuses the tokens of 'aws eks get-token', which hold a placeholder here; \
+                "an EKS cluster rejects the tokens of 'aws eks get-token', which hold a placeholder here; \
                  give kubectl keys of its own: symbolon run --env",
             );
         }
@@ -50,21 +51,21 @@ impl End {
             Ok(()) => shared.upstream.connect(target).await,
             Err(closed) => Err(closed),
         };
-        let number = shared.ask(None, "CONNECT", target, "", stream.as_ref().err())?;
+        let number = shared.log_request(None, "CONNECT", target, "", stream.as_ref().err())?;
         Ok(Self::Host(stream?, Exchange::new(number, Vec::new(), &shared.journal)))
     }
 
-    pub(crate) async fn serve<S>(self, shared: Arc<Shared>, target: Target, mut client: S)
+    pub(crate) async fn serve<S>(self, shared: Arc<ProxyState>, target: Target, mut client: S)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         match self {
-            Self::Proxy => in_place_of(shared, target, client).await,
+            Self::Proxy => serve_as_api(shared, target, client).await,
             Self::Host(mut host, exchange) => {
                 let copied = copy_bidirectional_with_sizes(&mut client, &mut host, COPY_BYTES, COPY_BYTES).await;
                 // An error means that one side dropped the connection; the other side notices.
                 if let Ok((sent, received)) = copied {
-                    exchange.passed(sent, received);
+                    exchange.count_passthrough(sent, received);
                 }
             }
         }
@@ -72,18 +73,18 @@ impl End {
 }
 
 /// Answers with a certificate for the API's host, and forwards each request.
-async fn in_place_of<S>(shared: Arc<Shared>, target: Target, client: S)
+async fn serve_as_api<S>(shared: Arc<ProxyState>, target: Target, client: S)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // This does not fail: the authority covers every host that has a key.
     if let Ok(config) = shared.authority.answer_as(&target.host) {
-        secured(shared, target, TlsAcceptor::from(config).accept(client)).await;
+        serve_tls(shared, target, TlsAcceptor::from(config).accept(client)).await;
     }
 }
 
 /// Forwards each request of a client that finishes this handshake.
-async fn secured<S>(shared: Arc<Shared>, target: Target, handshake: Accept<S>)
+async fn serve_tls<S>(shared: Arc<ProxyState>, target: Target, handshake: Accept<S>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -101,57 +102,58 @@ where
                 error,
             };
             // The connection has ended, so a failure to log it cannot be reported.
-            let _ = shared.ask(None, "CONNECT", &target, "", Some(&refusal));
+            let _ = shared.log_request(None, "CONNECT", &target, "", Some(&refusal));
         }
     }
 }
 
-/// Serves a client that begins TLS without having asked for a tunnel. It names an API, to which preloaded modules led it
-/// here, or encrypts the connection to a base URL.
-pub(crate) async fn encrypted(shared: Arc<Shared>, stream: TcpStream, client: Option<SocketAddr>) {
+/// Serves a client that starts TLS without opening a tunnel. Either a preloaded module has redirected its connection to
+/// an API here, or it encrypts the connection to a base URL.
+pub(crate) async fn serve_direct_tls(shared: Arc<ProxyState>, stream: TcpStream, client: Option<SocketAddr>) {
     let Ok(hello) = LazyConfigAcceptor::new(Acceptor::default(), stream).await else {
         return;
     };
-    let named = hello.client_hello().server_name().and_then(|name| name.parse().ok());
-    let target = named.and_then(|host: Host| shared.named(&host));
-    let ours = client.is_none_or(|client| peer::has_our_user(client, shared.address));
+    let server_name = hello.client_hello().server_name().and_then(|name| name.parse().ok());
+    let target = server_name.and_then(|host: Host| shared.target_for_host(&host));
+    let is_trusted = client.is_none_or(|client| peer::is_same_user(client, shared.address));
     match target {
-        Some(target) if ours => {
+        Some(target) if is_trusted => {
             if let Ok(config) = shared.authority.answer_as(&target.host) {
-                secured(shared, target, hello.into_stream(config)).await;
+                serve_tls(shared, target, hello.into_stream(config)).await;
             }
         }
         Some(_) => {}
         None => {
-            let own = LOOPBACK
+            let proxy_config = LOOPBACK
                 .parse()
                 .ok()
                 .and_then(|host| shared.authority.answer_as(&host).ok());
-            let Some(own) = own else { return };
-            // Requests of HTTP/2 look alike, whether they mean the proxy or ask it for another host.
-            let mut own = ServerConfig::clone(&own);
-            own.alpn_protocols = vec![b"http/1.1".to_vec()];
+            let Some(proxy_config) = proxy_config else { return };
+            // HTTP/2 requests look the same whether they address the proxy or another host.
+            let mut proxy_config = ServerConfig::clone(&proxy_config);
+            proxy_config.alpn_protocols = vec![b"http/1.1".to_vec()];
             // A client that does not trust the certificate says so itself.
-            if let Ok(stream) = hello.into_stream(Arc::new(own)).await {
+            if let Ok(stream) = hello.into_stream(Arc::new(proxy_config)).await {
                 serve(stream, false, shared, Source::Client(client)).await;
             }
         }
     }
 }
 
-/// Looks up the key for each request, so that a withdrawal takes effect at once.
-pub(crate) async fn in_tunnel(
-    shared: &Arc<Shared>,
+/// Forwards a request from a tunnel. The key is looked up for each request, so that a withdrawal takes effect
+/// immediately.
+pub(crate) async fn handle_tunneled(
+    shared: &Arc<ProxyState>,
     target: Target,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Refusal> {
+) -> Result<Response<ResponseBody>, Refusal> {
     let (parts, body) = request.into_parts();
-    let named = request::names(&parts, &target);
-    if let Err(refusal) = named {
-        shared.ask(None, parts.method.as_str(), &target, parts.uri.path(), Some(&refusal))?;
+    let host_check = request::check_host(&parts, &target);
+    if let Err(refusal) = host_check {
+        shared.log_request(None, parts.method.as_str(), &target, parts.uri.path(), Some(&refusal))?;
         return Err(refusal);
     }
-    let call = Call {
+    let call = ForwardRequest {
         candidates: shared.candidates(&target),
         target,
         request: Request::from_parts(parts, body),

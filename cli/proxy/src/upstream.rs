@@ -26,7 +26,7 @@ use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
 use crate::host::{HTTPS, Host, Reach, Target};
-use crate::limits::{DIAL_WITHIN, NEXT_ADDRESS_AFTER, TLS_HERE_WITHIN};
+use crate::limits::{CONNECT_TIMEOUT, NEXT_ADDRESS_DELAY, LOCAL_TLS_TIMEOUT};
 use crate::refusal::Refusal;
 use symbolon_http::address::inner;
 
@@ -53,17 +53,17 @@ impl Network for ThisMachine {
     }
 }
 
-/// How hosts are reached.
+/// The settings that determine how the proxy reaches hosts, and which hosts it may reach.
 pub struct Upstream {
     /// Name resolution and connections.
     pub network: Arc<dyn Network>,
-    /// The proxies that this machine uses.
+    /// The corporate proxies that this machine uses.
     pub company: Matcher,
     /// Authorities for the certificates of APIs.
     pub roots: RootCertStore,
     /// Hosts that the user has allowed, even on this machine or in a private network.
     pub opened: Vec<Reach>,
-    /// Whether all other hosts without a key are closed.
+    /// Whether all other hosts without a key are blocked.
     pub closed: bool,
     /// Whether the program could reach this machine's own address without the proxy, too.
     pub loopback: bool,
@@ -72,7 +72,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    /// Uses the name resolution and the proxy settings of this machine, and allows no inner host.
+    /// Uses the name resolution and the proxy settings of this machine, and allows no private or local host.
     #[must_use]
     pub fn of_this_machine(roots: RootCertStore) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl Upstream {
             self.check(target, address)?;
         }
         let stream = match self.company_proxy("https", target) {
-            Some(company) => self.through(&company, target).await?,
+            Some(company) => self.connect_through(&company, target).await?,
             None => self.dial(target).await?,
         };
         let unreachable = |error| Refusal::Unreachable {
@@ -103,16 +103,16 @@ impl Upstream {
         Ok(stream)
     }
 
-    /// The proxy that this machine's settings name for a host.
+    /// Returns the corporate proxy that this machine's settings name for a host.
     pub(crate) fn company_proxy(&self, scheme: &str, target: &Target) -> Option<Intercept> {
         let uri = format!("{scheme}://{}:{}/", target.host, target.port).parse().ok()?;
         self.company
             .intercept(&uri)
-            .filter(|_| self.place(&target.host).is_none())
+            .filter(|_| self.address_override(&target.host).is_none())
     }
 
-    /// The address that the user has set for a host.
-    fn place(&self, host: &Host) -> Option<SocketAddr> {
+    /// Returns the address that the user has set for a host.
+    fn address_override(&self, host: &Host) -> Option<SocketAddr> {
         self.placed
             .iter()
             .find_map(|(placed, address)| (placed == host).then_some(*address))
@@ -124,7 +124,7 @@ impl Upstream {
             target: target.clone(),
             error: Arc::new(error),
         };
-        let found = match (self.place(&target.host), target.host.address()) {
+        let addresses = match (self.address_override(&target.host), target.host.address()) {
             (Some(address), _) => vec![address],
             (None, Some(address)) => vec![SocketAddr::new(address, target.port)],
             (None, None) => self
@@ -134,15 +134,15 @@ impl Upstream {
                 .map_err(unreachable)?,
         };
         let (mut allowed, mut refusal) = (Vec::new(), None);
-        for address in found {
+        for address in addresses {
             match self.check(target, address.ip()) {
                 Ok(()) => allowed.push(address),
-                Err(inside) => refusal = Some(inside),
+                Err(error) => refusal = Some(error),
             }
         }
         match refusal {
             Some(refusal) if allowed.is_empty() => Err(refusal),
-            _ => first_of(&*self.network, &allowed).await.map_err(unreachable),
+            _ => connect_to_first(&*self.network, &allowed).await.map_err(unreachable),
         }
     }
 
@@ -157,12 +157,12 @@ impl Upstream {
         }
     }
 
-    /// Whether the user has named exactly this host.
+    /// Returns whether the user has named exactly this host.
     fn is_named(&self, target: &Target) -> bool {
-        self.opened.iter().any(|reach| reach.names(target)) || self.place(&target.host).is_some()
+        self.opened.iter().any(|reach| reach.names(target)) || self.address_override(&target.host).is_some()
     }
 
-    /// Whether the program may reach a host for which it has no key.
+    /// Checks that the program may reach a host for which it has no key.
     pub(crate) fn admit(&self, target: &Target) -> Result<(), Refusal> {
         match self.closed && !self.opened.iter().any(|reach| reach.covers(target)) {
             true => Err(Refusal::Closed(target.clone())),
@@ -170,12 +170,12 @@ impl Upstream {
         }
     }
 
-    async fn through(&self, company: &Intercept, target: &Target) -> Result<TcpStream, Refusal> {
+    async fn connect_through(&self, company: &Intercept, target: &Target) -> Result<TcpStream, Refusal> {
         let unreachable = |error| Refusal::Unreachable {
             target: target.clone(),
             error: Arc::new(error),
         };
-        let mut tunnel = Tunnel::new(company.uri().clone(), ToCompany(Arc::clone(&self.network)));
+        let mut tunnel = Tunnel::new(company.uri().clone(), CorporateProxyConnector(Arc::clone(&self.network)));
         if let Some(login) = company.basic_auth() {
             tunnel = tunnel.with_auth(login.clone());
         }
@@ -189,40 +189,40 @@ impl Upstream {
 }
 
 /// Connects to the first address that answers. While one is slow, the next is tried in parallel.
-async fn first_of(network: &dyn Network, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+async fn connect_to_first(network: &dyn Network, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let mut addresses = addresses.iter();
     let mut dialling = FuturesUnordered::new();
     loop {
         if let Some(address) = addresses.next() {
             let (dial, address) = (network.dial(*address), *address);
             dialling.push(async move {
-                let late = |_| {
+                let on_timeout = |_| {
                     Err(io::Error::new(
                         io::ErrorKind::TimedOut,
                         format!("{address} does not answer"),
                     ))
                 };
-                timeout(DIAL_WITHIN, dial).await.unwrap_or_else(late)
+                timeout(CONNECT_TIMEOUT, dial).await.unwrap_or_else(on_timeout)
             });
         }
-        let more = addresses.len() > 0;
+        let has_more = addresses.len() > 0;
         tokio::select! {
-            done = dialling.next() => match done {
+            result = dialling.next() => match result {
                 Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => last = error,
-                None => return Err(last),
+                Some(Err(error)) => last_error = error,
+                None => return Err(last_error),
             },
-            () = sleep(NEXT_ADDRESS_AFTER), if more => {}
+            () = sleep(NEXT_ADDRESS_DELAY), if has_more => {}
         }
     }
 }
 
 /// A connector to the company's proxy, for [`Tunnel`].
 #[derive(Clone)]
-struct ToCompany(Arc<dyn Network>);
+struct CorporateProxyConnector(Arc<dyn Network>);
 
-impl Service<Uri> for ToCompany {
+impl Service<Uri> for CorporateProxyConnector {
     type Response = TokioIo<TcpStream>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<TokioIo<TcpStream>>>;
@@ -233,25 +233,25 @@ impl Service<Uri> for ToCompany {
 
     fn call(&mut self, proxy: Uri) -> Self::Future {
         let network = Arc::clone(&self.0);
-        Box::pin(async move { Ok(TokioIo::new(company(&*network, &proxy).await?)) })
+        Box::pin(async move { Ok(TokioIo::new(connect_to_proxy(&*network, &proxy).await?)) })
     }
 }
 
 /// Connects to the company's proxy.
-pub(crate) async fn company(network: &dyn Network, proxy: &Uri) -> io::Result<TcpStream> {
+pub(crate) async fn connect_to_proxy(network: &dyn Network, proxy: &Uri) -> io::Result<TcpStream> {
     if proxy.scheme_str() != Some("http") {
-        return Err(io::Error::other("the address of a company's proxy begins with http://"));
+        return Err(io::Error::other("the URL of a corporate proxy must start with http://"));
     }
     let port = proxy.port_u16().unwrap_or(80);
     let target = proxy.host().and_then(|host| Target::parse(host, port).ok());
     let host = target
-        .ok_or_else(|| io::Error::other("the company's proxy has no host"))?
+        .ok_or_else(|| io::Error::other("the URL of the corporate proxy has no host"))?
         .host;
     let addresses = match host.address() {
         Some(address) => vec![SocketAddr::new(address, port)],
         None => network.resolve(&host, port).await?,
     };
-    first_of(network, &addresses).await
+    connect_to_first(network, &addresses).await
 }
 
 /// Opens connections to APIs for the pool of an HTTP client.
@@ -259,7 +259,7 @@ pub(crate) async fn company(network: &dyn Network, proxy: &Uri) -> io::Result<Tc
 pub(crate) struct Connector {
     upstream: Arc<Upstream>,
     tls: TlsConnector,
-    /// APIs on this machine that speak HTTP without TLS, as those of local models do.
+    /// The APIs on this machine that speak HTTP without TLS, as those of local models do.
     plain: Arc<Mutex<HashSet<Target>>>,
 }
 
@@ -279,7 +279,7 @@ impl Connector {
         })
     }
 
-    async fn open(self, uri: Uri) -> Result<Secured, Refusal> {
+    async fn open(self, uri: Uri) -> Result<ApiConnection, Refusal> {
         let target = uri.authority().and_then(|to| Target::parse(to.as_str(), HTTPS).ok());
         let target = target.ok_or(Refusal::Unclear("it names no host"))?;
         let unreachable = |error| Refusal::Unreachable {
@@ -291,16 +291,16 @@ impl Connector {
         let stream = self.upstream.connect(&target).await?;
         let plain = || self.plain.lock().unwrap_or_else(PoisonError::into_inner);
         // What stays on this machine needs no encryption.
-        let is_here = stream.peer_addr().is_ok_and(|peer| peer.ip().is_loopback());
-        if is_here && plain().contains(&target) {
-            return Ok(Secured::without_tls(stream));
+        let is_local = stream.peer_addr().is_ok_and(|peer| peer.ip().is_loopback());
+        if is_local && plain().contains(&target) {
+            return Ok(ApiConnection::without_tls(stream));
         }
-        let within = if is_here { TLS_HERE_WITHIN } else { DIAL_WITHIN };
-        let secured = timeout(within, self.tls.connect(name, stream)).await;
-        let speaks_no_tls = match &secured {
+        let time_limit = if is_local { LOCAL_TLS_TIMEOUT } else { CONNECT_TIMEOUT };
+        let handshake = timeout(time_limit, self.tls.connect(name, stream)).await;
+        let speaks_no_tls = match &handshake {
             Err(_) => true,
             Ok(Err(error)) => {
-                is_no_tls(error)
+                is_not_tls(error)
                     || matches!(
                         error.kind(),
                         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
@@ -308,37 +308,37 @@ impl Connector {
             }
             Ok(Ok(_)) => false,
         };
-        if is_here && speaks_no_tls {
+        if is_local && speaks_no_tls {
             let stream = self.upstream.connect(&target).await?;
-            // One that was only slow is asked for TLS again.
-            if secured.is_ok() {
+            // A server that was only slow is tried with TLS again next time.
+            if handshake.is_ok() {
                 plain().insert(target);
             }
-            return Ok(Secured::without_tls(stream));
+            return Ok(ApiConnection::without_tls(stream));
         }
-        let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer in TLS"));
-        let secured = secured.unwrap_or_else(late).map_err(|error| {
-            if is_no_tls(&error) {
+        let on_timeout = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"));
+        let handshake = handshake.unwrap_or_else(on_timeout).map_err(|error| {
+            if is_not_tls(&error) {
                 return unreachable(io::Error::other(
                     "it speaks no TLS, and a key leaves this machine encrypted only",
                 ));
             }
-            let bad = error.get_ref().and_then(|inner| inner.downcast_ref());
-            unreachable(match bad {
+            let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
+            unreachable(match tls_error {
                 Some(rustls::Error::InvalidCertificate(_)) => io::Error::other(format!(
                     "{error}; to trust it, name its authority's file in SSL_CERT_FILE"
                 )),
                 _ => error,
             })
         });
-        Ok(Secured::new(secured?))
+        Ok(ApiConnection::new(handshake?))
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = Secured;
+    type Response = ApiConnection;
     type Error = Refusal;
-    type Future = BoxFuture<'static, Result<Secured, Refusal>>;
+    type Future = BoxFuture<'static, Result<ApiConnection, Refusal>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
         Poll::Ready(Ok(()))
@@ -349,20 +349,20 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Whether a server has answered in another protocol.
-fn is_no_tls(error: &io::Error) -> bool {
-    let of_tls = error.get_ref().and_then(|inner| inner.downcast_ref());
-    matches!(of_tls, Some(rustls::Error::InvalidMessage(_)))
+/// Returns whether a server has responded in a protocol other than TLS.
+fn is_not_tls(error: &io::Error) -> bool {
+    let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(tls_error, Some(rustls::Error::InvalidMessage(_)))
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A connection to an API, in TLS unless it stays on this machine. It tells the pool the negotiated protocol.
-pub(crate) struct Secured(TokioIo<Box<dyn Stream>>, bool);
+/// A connection to an API, with a flag for whether it negotiated HTTP/2. It uses TLS unless it stays on this machine.
+pub(crate) struct ApiConnection(TokioIo<Box<dyn Stream>>, bool);
 
-impl Secured {
+impl ApiConnection {
     fn new(stream: TlsStream<TcpStream>) -> Self {
         let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         Self(TokioIo::new(Box::new(stream)), is_h2)
@@ -373,7 +373,7 @@ impl Secured {
     }
 }
 
-impl Connection for Secured {
+impl Connection for ApiConnection {
     fn connected(&self) -> Connected {
         match self.1 {
             true => Connected::new().negotiated_h2(),
@@ -382,7 +382,7 @@ impl Connection for Secured {
     }
 }
 
-impl Read for Secured {
+impl Read for ApiConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.0).poll_read(cx, buffer) {
             // Many servers close a connection without announcing it in TLS. Whether an answer is complete shows in HTTP.
@@ -392,7 +392,7 @@ impl Read for Secured {
     }
 }
 
-impl Write for Secured {
+impl Write for ApiConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }

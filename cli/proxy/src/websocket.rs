@@ -9,28 +9,28 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::timeout;
 
-use crate::bound::Login;
+use crate::bound::ActiveKey;
 use crate::exchange::Exchange;
-use crate::limits::{COPY_BYTES, QUIET};
-use crate::received::{Streams, withdrawn};
+use crate::limits::{COPY_BYTES, FLUSH_DELAY};
+use crate::received::{KeyMasks, withdrawn};
 
 /// Copies until either side ends or a key is withdrawn.
-pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, logins: Vec<Arc<Login>>, exchange: Arc<Exchange>) {
+pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, logins: Vec<Arc<ActiveKey>>, exchange: Arc<Exchange>) {
     let (Ok(client), Ok(api)) = tokio::join!(client, api) else {
         return;
     };
     let (from_client, mut to_client) = split(TokioIo::new(client));
     let (from_api, mut to_api) = split(TokioIo::new(api));
     tokio::select! {
-        _ = there(from_client, &mut to_api, &exchange) => {}
-        _ = back(from_api, &mut to_client, &logins, &exchange) => {}
+        _ = copy_to_api(from_client, &mut to_api, &exchange) => {}
+        _ = copy_to_client(from_api, &mut to_client, &logins, &exchange) => {}
         () = withdrawn(&logins) => {}
     }
     // Closes both sides properly. An error means that one is already gone.
     let _ = tokio::join!(to_client.shutdown(), to_api.shutdown());
 }
 
-async fn there(
+async fn copy_to_api(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     exchange: &Exchange,
@@ -48,22 +48,22 @@ async fn there(
     }
 }
 
-async fn back(
+async fn copy_to_client(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    logins: &[Arc<Login>],
+    logins: &[Arc<ActiveKey>],
     exchange: &Exchange,
 ) -> io::Result<()> {
     // Frames carry their length, so the masks must be as long as the keys.
-    let mut masks = Streams::of(logins);
+    let mut masks = KeyMasks::of(logins);
     let mut buffer = vec![0; COPY_BYTES];
     loop {
-        let read = if masks.hold() {
-            timeout(QUIET, from.read(&mut buffer)).await.ok()
+        let read = if masks.holds_back() {
+            timeout(FLUSH_DELAY, from.read(&mut buffer)).await.ok()
         } else {
             Some(from.read(&mut buffer).await)
         };
-        let shown = match read {
+        let output = match read {
             None => masks.pause(),
             Some(Ok(0) | Err(_)) => return to.write_all(&masks.finish()).await,
             Some(Ok(read)) => {
@@ -71,7 +71,7 @@ async fn back(
                 masks.push(Bytes::copy_from_slice(buffer.get(..read).unwrap_or_default()))
             }
         };
-        to.write_all(&shown).await?;
+        to.write_all(&output).await?;
         to.flush().await?;
     }
 }

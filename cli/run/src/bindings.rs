@@ -1,4 +1,4 @@
-//! Which variable gets which secret: from the command line, a file, or a folder's names.
+//! Maps environment variables to secrets. Bindings come from the command line, a file, or the names in a folder.
 
 use std::collections::BTreeMap;
 use std::path::Path as FilePath;
@@ -19,19 +19,19 @@ use zeroize::Zeroizing;
 
 use crate::proxy::ProxySpec;
 
-/// `NAME=path/of/secret`, or `NAME=path/of/secret#part`.
+/// A variable and the secret that it gets, written as `NAME=path/of/secret` or `NAME=path/of/secret#part`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binding {
     /// The name of the environment variable.
     pub name: String,
     /// The path of the secret.
     pub path: Path,
-    /// The part of the value that is wanted, if not all of it.
+    /// The name of the part of the value to use, or `None` for the whole value.
     pub(super) part: Option<String>,
 }
 
 impl Binding {
-    /// As `--env` takes it.
+    /// Formats the binding as an argument of `--env`.
     pub fn line(&self) -> String {
         let part = String::from_iter(self.part.iter().map(|part| format!("#{}", part.escape_debug())));
         format!("{}={}{part}", self.name, self.path)
@@ -52,17 +52,17 @@ impl FromStr for Binding {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, path) = text.split_once('=').ok_or("write it as NAME=path/of/secret")?;
-        let letters = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if name.is_empty() || !letters || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err("a variable's name has letters, digits and _, and does not begin with a digit".to_owned());
+        let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if name.is_empty() || !has_valid_chars || name.starts_with(|c: char| c.is_ascii_digit()) {
+            return Err("a variable name may contain only letters, digits and _, and must not start with a digit".to_owned());
         }
-        // No path has this sign.
+        // A path never contains `#`.
         let (path, part) = match path.split_once('#') {
-            Some((_, "")) => return Err("name a part behind #, such as username".to_owned()),
+            Some((_, "")) => return Err("name a part after #, such as username".to_owned()),
             Some((path, part)) => (path, Some(part.to_owned())),
             None => (path, None),
         };
-        let path = Path::parse(path).map_err(|bad| bad.to_string())?;
+        let path = Path::parse(path).map_err(|error| error.to_string())?;
         Ok(Self {
             name: name.to_owned(),
             path,
@@ -71,21 +71,22 @@ impl FromStr for Binding {
     }
 }
 
-/// Variables and APIs that a file names.
+/// The variables and proxied APIs that one `--env-file` defines.
 #[derive(Default)]
 pub struct EnvFileBindings {
     /// The variables whose values are secrets.
     pub variables: Vec<Binding>,
     pub(super) apis: Vec<ProxySpec>,
-    /// The variables that name one of these APIs, each with its secret.
+    /// The variables that refer to a proxied API, each with the path of its key.
     pub proxied: Vec<Binding>,
-    /// Of a file with references: its text, and the names of its other variables.
+    /// The text of the file, if it is a `.env` file with references.
     pub text: Option<Zeroizing<String>>,
+    /// The names of the variables that have literal values, in a file with references.
     pub(super) plain: Vec<String>,
 }
 
 /// Returns the text of a file for `--env-file`.
-pub(super) fn text_of(path: &FilePath) -> Result<Zeroizing<String>, Error> {
+pub(super) fn read_env_file(path: &FilePath) -> Result<Zeroizing<String>, Error> {
     let length = std::fs::metadata(path).map_err(|error| file(path, &error))?.len();
     if length > CONFIG_BYTES_MAX {
         return Err(local(format!(
@@ -98,76 +99,77 @@ pub(super) fn text_of(path: &FilePath) -> Result<Zeroizing<String>, Error> {
     Ok(text)
 }
 
-/// Reads a file of lines `NAME=path` or `proxy API=path`. They may have `export` and quotation marks as in shells; `#`
-/// begins a comment. A file that has the mark or a reference is a `.env` file with values.
+/// Reads the bindings from a file with lines `NAME=path` or `proxy API=path`. Lines may have `export` and quotes as in
+/// a shell, and `#` starts a comment. A file that has the marker line or a reference is parsed as a `.env` file with
+/// values instead.
 pub fn of_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
-    let text = text_of(path)?;
+    let text = read_env_file(path)?;
     if has_references(&text) {
         return of_text(&text, path);
     }
     let lines = (1..).zip(text.lines());
-    let mut named = EnvFileBindings::default();
+    let mut bindings = EnvFileBindings::default();
     for (number, line) in lines {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         // Do not quote the line: it may hold a value, as most such files do.
-        let wrong = |why: String, next: &str| {
-            local(format!("line {number} of {} names no secret: {why}", path.display())).next(next)
+        let line_error = |reason: String, hint: &str| {
+            local(format!("line {number} of {} names no secret: {reason}", path.display())).next(hint)
         };
         match line.strip_prefix("proxy ") {
             Some(api) => {
                 let api = api.trim().parse();
-                named
+                bindings
                     .apis
-                    .push(api.map_err(|why| wrong(why, "write proxy API=path/of/secret"))?);
+                    .push(api.map_err(|reason| line_error(reason, "write proxy API=path/of/secret"))?);
             }
             None => {
-                let next = &format!(
+                let hint = &format!(
                     "write NAME=path/of/secret; a file with values needs the line '{MARK}', which symbolon import --move writes"
                 );
-                named.variables.push(parse_line(line).map_err(|why| wrong(why, next))?);
+                bindings.variables.push(parse_line(line).map_err(|reason| line_error(reason, hint))?);
             }
         }
     }
-    Ok(named)
+    Ok(bindings)
 }
 
-/// Reads the text of a file with references.
+/// Parses the bindings from the text of a `.env` file with references.
 pub fn of_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
-    let wrong = |why: String| {
-        local(format!("{}: {why}", path.display()))
+    let file_error = |reason: String| {
+        local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
     };
     let (variables, proxied) =
-        symbolon_cli_common::dotenv::parse_beside(text, Vec::new()).map_err(|error| wrong(error.message.clone()))?;
-    let mut named = EnvFileBindings {
+        symbolon_cli_common::dotenv::parse_beside(text, Vec::new()).map_err(|error| file_error(error.message.clone()))?;
+    let mut bindings = EnvFileBindings {
         text: Some(Zeroizing::new(text.to_owned())),
         ..EnvFileBindings::default()
     };
     for (line, api) in proxied {
-        named
+        bindings
             .apis
-            .push(api.parse().map_err(|why| wrong(format!("line {line}: {why}")))?);
+            .push(api.parse().map_err(|reason| file_error(format!("line {line}: {reason}")))?);
     }
-    for one in &variables {
-        let name = one.name.clone();
-        named.variables.retain(|above| above.name != name);
-        if let Some(api) = target(one, text).and_then(|target| target.strip_prefix(PROXY)) {
-            let api: ProxySpec = api.parse().map_err(|why| wrong(format!("{name}: {why}")))?;
+    for variable in &variables {
+        let name = variable.name.clone();
+        bindings.variables.retain(|earlier| earlier.name != name);
+        if let Some(api) = target(variable, text).and_then(|target| target.strip_prefix(PROXY)) {
+            let api: ProxySpec = api.parse().map_err(|reason| file_error(format!("{name}: {reason}")))?;
             let (path, part) = (api.path.clone(), None);
-            named.proxied.push(Binding { name, path, part });
-            named.apis.push(api);
+            bindings.proxied.push(Binding { name, path, part });
+            bindings.apis.push(api);
             continue;
         }
-        match target(one, text).map(|path| format!("_={path}").parse()) {
-            Some(Ok(binding)) => named.variables.push(Binding { name, ..binding }),
-            Some(Err(_)) => return Err(wrong(format!("{name} refers to no valid path"))),
-            None => named.plain.push(name),
+        match target(variable, text).map(|path| format!("_={path}").parse()) {
+            Some(Ok(binding)) => bindings.variables.push(Binding { name, ..binding }),
+            Some(Err(_)) => return Err(file_error(format!("{name} refers to no valid path"))),
+            None => bindings.plain.push(name),
         }
     }
-    Ok(named)
+    Ok(bindings)
 }
 
 fn parse_line(line: &str) -> Result<Binding, String> {
@@ -178,35 +180,35 @@ fn parse_line(line: &str) -> Result<Binding, String> {
     let path = quoted('"').or_else(|| quoted('\'')).unwrap_or(path);
     // Many values look like a short path, and a request for it would write the value into audit logs.
     if !path.contains('/') {
-        return Err("a path here has at least one '/'".to_owned());
+        return Err("a path in this file must contain at least one '/'".to_owned());
     }
     format!("{}={path}", name.trim()).parse()
 }
 
-/// Whether a secret of a folder may become this variable. Those that the command is found and started with stay as they are,
-/// unless they are named one by one.
-pub(super) fn is_of_command((name, path): &(String, Path)) -> bool {
-    const OWN: [&str; 6] = ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"];
-    let stays = OWN.contains(&name.as_str()) || name.starts_with("LD_");
-    if stays {
+/// Returns whether a secret from `--env-from` may set this variable, and warns if not. Variables that affect how the
+/// command is found and started are replaced only if the user names them explicitly.
+pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
+    const PROTECTED: [&str; 6] = ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"];
+    let is_protected = PROTECTED.contains(&name.as_str()) || name.starts_with("LD_");
+    if is_protected {
         say(&format!(
-            "warning: {path} does not replace {name}, without which the command may not start; if it shall: --env {name}={path}"
+            "warning: {path} does not replace {name}, without which the command may not start; to replace it anyway: --env {name}={path}"
         ));
     }
-    !stays
+    !is_protected
 }
 
-/// The secrets in a folder, by the names of their variables.
+/// Lists the secrets in a folder, keyed by the names of their variables.
 pub async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
-    let (mut found, mut after) = (BTreeMap::new(), String::new());
+    let (mut secrets, mut after) = (BTreeMap::new(), String::new());
     loop {
         let page = while_waiting("listing", client.list(folder.as_str(), &after, LIST_MAX)).await?;
         for entry in page.entries.iter().filter(|entry| !entry.folder) {
             let (name, path) = (variable(&entry.name), secret_path(&format!("{folder}/{}", entry.name))?);
-            if let Some(other) = found.insert(name.clone(), path.clone()) {
+            if let Some(other) = secrets.insert(name.clone(), path.clone()) {
                 return Err(usage(format!("{other} and {path} would both be {name}"))
-                    .next("name the secrets one by one instead of the folder"));
+                    .next("name the secrets individually instead of the folder"));
             }
         }
         match page.entries.last() {
@@ -214,11 +216,11 @@ pub async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String,
             _ => break,
         }
     }
-    if found.is_empty() {
-        let what = format!("there is no secret in {folder} that you may list");
-        return Err(Error::new(symbolon_wire::Code::NotFound, what).next(format!("symbolon list {folder}")));
+    if secrets.is_empty() {
+        let message = format!("there is no secret in {folder} that you may list");
+        return Err(Error::new(symbolon_wire::Code::NotFound, message).next(format!("symbolon list {folder}")));
     }
-    Ok(found)
+    Ok(secrets)
 }
 
 #[cfg(test)]
@@ -243,15 +245,15 @@ mod tests {
         let file = folder.path().join("app.env");
         let text = "\u{feff}# the keys of the app\r\n\r\nA=prod/a\r\n  export B = \"prod/b\"  \r\nproxy openai=prod/key\r\nC='prod/c'";
         std::fs::write(&file, text).unwrap();
-        let named = of_file(&file).unwrap();
-        assert_eq!(named.apis.len(), 1);
-        let found: Vec<(String, String)> = named
+        let bindings = of_file(&file).unwrap();
+        assert_eq!(bindings.apis.len(), 1);
+        let variables: Vec<(String, String)> = bindings
             .variables
             .into_iter()
             .map(|binding| (binding.name, binding.path.to_string()))
             .collect();
         let expected = [("A", "prod/a"), ("B", "prod/b"), ("C", "prod/c")];
-        assert_eq!(found, expected.map(|(name, path)| (name.to_owned(), path.to_owned())));
+        assert_eq!(variables, expected.map(|(name, path)| (name.to_owned(), path.to_owned())));
         std::fs::write(&file, "A=prod/a\nKEY=sk_live_Hunter2\n").unwrap();
         let error = of_file(&file).err().unwrap().to_string();
         assert!(error.contains("line 2") && !error.contains("Hunter2"), "{error}");

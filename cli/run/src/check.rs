@@ -1,4 +1,4 @@
-//! `run --check`: tries the installed clients through a proxy, with an API on loopback.
+//! `run --check`: tests the installed HTTP clients through a proxy, against a mock API on loopback.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -27,52 +27,52 @@ use tokio::time::timeout;
 use super::files::Files;
 use super::guard::Guard;
 
-/// A name that no DNS server knows (RFC 6761).
+/// The host name of the mock API. No DNS server resolves it (RFC 6761).
 const HOST: &str = "api.symbolon.test";
 
-/// Java cannot run a program from its command line, so it gets this file.
-const JAVA: (&str, &str) = ("Check.java", include_str!("Check.java"));
+/// The name and source of the Java test program. Java cannot run source code from its command line.
+const JAVA_PROGRAM: (&str, &str) = ("Check.java", include_str!("Check.java"));
 
-/// Length of an error in the table.
-const ERROR_LETTERS: usize = 80;
+/// The maximum number of characters of an error in the table.
+const ERROR_CHARS_MAX: usize = 80;
 
-/// A client that reads a URL. `URL` stands for it in words and variables.
+/// An HTTP client to test. The text `URL` in its arguments and variables is replaced with the test URL.
 struct Client {
     name: &'static str,
-    /// A command that succeeds where the client is installed.
-    installed: &'static [&'static str],
-    words: &'static [&'static str],
+    /// A command that succeeds if the client is installed.
+    probe_command: &'static [&'static str],
+    command_line: &'static [&'static str],
     variables: &'static [(&'static str, &'static str)],
-    /// What to do if it fails.
+    /// The advice to print if the test fails.
     advice: &'static str,
 }
 
 const CLIENTS: &[Client] = &[
     Client {
         name: "curl",
-        installed: &["curl", "--version"],
-        words: &["curl", "-sS", "URL"],
+        probe_command: &["curl", "--version"],
+        command_line: &["curl", "-sS", "URL"],
         variables: &[],
         advice: "unset CURL_HOME, or remove 'proxy' and 'cacert' from ~/.curlrc",
     },
     Client {
         name: "wget",
-        installed: &["wget", "--version"],
-        words: &["wget", "-nv", "-O", "-", "--tries=1", "URL"],
+        probe_command: &["wget", "--version"],
+        command_line: &["wget", "-nv", "-O", "-", "--tries=1", "URL"],
         variables: &[],
         advice: "remove 'ca_certificate' and 'https_proxy' from ~/.wgetrc",
     },
     Client {
         name: "git",
-        installed: &["git", "--version"],
-        words: &["git", "ls-remote", "URL"],
+        probe_command: &["git", "--version"],
+        command_line: &["git", "ls-remote", "URL"],
         variables: &[],
         advice: "remove http.<url>.proxy and http.<url>.sslCAInfo: git config --list --show-origin",
     },
     Client {
         name: "python urllib",
-        installed: &["python3", "--version"],
-        words: &[
+        probe_command: &["python3", "--version"],
+        command_line: &[
             "python3",
             "-c",
             "import sys, urllib.request as r; r.urlopen(sys.argv[1])",
@@ -83,8 +83,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "python http.client",
-        installed: &["python3", "--version"],
-        words: &[
+        probe_command: &["python3", "--version"],
+        command_line: &[
             "python3",
             "-c",
             "import sys, http.client as h; u = sys.argv[1].split('/', 3); c = h.HTTPSConnection(u[2]); \
@@ -96,8 +96,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "python aiohttp",
-        installed: &["python3", "-c", "import aiohttp"],
-        words: &[
+        probe_command: &["python3", "-c", "import aiohttp"],
+        command_line: &[
             "python3",
             "-c",
             "import sys, asyncio, aiohttp\nasync def f():\n async with aiohttp.request('GET', sys.argv[1]): pass\nasyncio.run(f())",
@@ -108,8 +108,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "python requests",
-        installed: &["python3", "-c", "import requests"],
-        words: &[
+        probe_command: &["python3", "-c", "import requests"],
+        command_line: &[
             "python3",
             "-c",
             "import sys, requests as r; r.get(sys.argv[1]).raise_for_status()",
@@ -120,8 +120,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "python httpx",
-        installed: &["python3", "-c", "import httpx"],
-        words: &[
+        probe_command: &["python3", "-c", "import httpx"],
+        command_line: &[
             "python3",
             "-c",
             "import sys, httpx as r; r.get(sys.argv[1]).raise_for_status()",
@@ -132,8 +132,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "pip",
-        installed: &["python3", "-m", "pip", "--version"],
-        words: &[
+        probe_command: &["python3", "-m", "pip", "--version"],
+        command_line: &[
             "python3",
             "-m",
             "pip",
@@ -149,8 +149,8 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "node fetch",
-        installed: &["node", "--version"],
-        words: &[
+        probe_command: &["node", "--version"],
+        command_line: &[
             "node",
             "-e",
             "fetch(process.argv[1]).then(a => a.text()).catch(e => { throw e.cause ?? e })",
@@ -161,43 +161,43 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "ruby",
-        installed: &["ruby", "--version"],
-        words: &["ruby", "-ropen-uri", "-e", "URI.open(ARGV[0]).read", "URL"],
+        probe_command: &["ruby", "--version"],
+        command_line: &["ruby", "-ropen-uri", "-e", "URI.open(ARGV[0]).read", "URL"],
         variables: &[],
         advice: "let the program keep the proxy of its environment",
     },
     Client {
         name: "npm",
-        installed: &["npm", "--version"],
-        words: &["npm", "ping", "--registry=URL", "--fetch-retries=0"],
+        probe_command: &["npm", "--version"],
+        command_line: &["npm", "ping", "--registry=URL", "--fetch-retries=0"],
         variables: &[],
         advice: "remove 'https-proxy' and 'cafile': npm config list",
     },
     Client {
         name: "cargo",
-        installed: &["cargo", "--version"],
-        words: &["cargo", "search", "--registry=trial", "symbolon"],
+        probe_command: &["cargo", "--version"],
+        command_line: &["cargo", "search", "--registry=trial", "symbolon"],
         variables: &[("CARGO_REGISTRIES_TRIAL_INDEX", "sparse+URL/")],
         advice: "remove 'http.proxy' and 'http.cainfo' from .cargo/config.toml",
     },
     Client {
         name: "go",
-        installed: &["go", "version"],
-        words: &["go", "list", "-m", "symbolon.test/trial@latest"],
+        probe_command: &["go", "version"],
+        command_line: &["go", "list", "-m", "symbolon.test/trial@latest"],
         variables: &[("GOPROXY", "URL"), ("GOSUMDB", "off"), ("GOFLAGS", "-mod=mod")],
         advice: "macOS: add the certificate to the keychain; Go does not read SSL_CERT_FILE there",
     },
     Client {
         name: "java",
-        installed: &["java", "--version"],
-        words: &["java", JAVA.0, "URL"],
+        probe_command: &["java", "--version"],
+        command_line: &["java", JAVA_PROGRAM.0, "URL"],
         variables: &[],
         advice: "let the program keep the default trust store and ProxySelector",
     },
     Client {
         name: "aws",
-        installed: &["aws", "--version"],
-        words: &[
+        probe_command: &["aws", "--version"],
+        command_line: &[
             "aws",
             "sts",
             "get-caller-identity",
@@ -213,16 +213,16 @@ const CLIENTS: &[Client] = &[
     },
     Client {
         name: "gh",
-        installed: &["gh", "--version"],
-        words: &["gh", "api", "URL"],
+        probe_command: &["gh", "--version"],
+        command_line: &["gh", "api", "URL"],
         variables: &[("GH_TOKEN", "placeholder")],
         advice: "macOS: add the certificate to the keychain; Go does not read SSL_CERT_FILE there",
     },
 ];
 
-/// `run --check`.
+/// Tests each installed client, prints the results, and returns the exit code.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
-    let failed = |error: &dyn std::fmt::Display| local(format!("the trial could not begin: {error}"));
+    let failed = |error: &dyn std::fmt::Display| local(format!("the check could not start: {error}"));
     let key = Alphanumeric.sample_string(&mut rand::rng(), 40);
     let host: Host = HOST.parse().map_err(|error| failed(&error))?;
     let trial = Trial::start(&host, key.as_bytes())
@@ -230,7 +230,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         .map_err(|error| failed(&error))?;
     let service = format!("trial=trial@{HOST}")
         .parse()
-        .and_then(|wanted| Apis::known().find(&wanted));
+        .and_then(|spec| Apis::known().find(&spec));
     let service = service.map_err(|error| failed(&error))?;
     let bound = Bound::new(service, &SecretBytes::copy_from(key.as_bytes()), Rules::default());
     let upstream = Upstream {
@@ -251,15 +251,15 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let mut records = Vec::new();
     let mut all_work = true;
     for client in CLIENTS {
-        if !succeeds(client.installed).await {
+        if !succeeds(client.probe_command).await {
             continue;
         }
         let folder = tempfile::tempdir().map_err(|error| failed(&error))?;
-        let java = folder.path().join(JAVA.0);
-        std::fs::write(&java, JAVA.1).map_err(|error| file(&java, &error))?;
+        let java = folder.path().join(JAVA_PROGRAM.0);
+        std::fs::write(&java, JAVA_PROGRAM.1).map_err(|error| file(&java, &error))?;
         let url = format!("https://{HOST}/{}", client.name.replace(' ', "-"));
         let mut command = Command::new("env");
-        command.args(client.words.iter().map(|word| word.replace("URL", &url)));
+        command.args(client.command_line.iter().map(|arg| arg.replace("URL", &url)));
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command.envs(
             client
@@ -268,18 +268,18 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
                 .map(|(name, value)| (name, value.replace("URL", &url))),
         );
         command.current_dir(folder.path());
-        let said = while_waiting(client.name, last_words(command)).await;
+        let error_line = while_waiting(client.name, last_error_line(command)).await;
 
         let path = format!("/{}", client.name.replace(' ', "-"));
         let works = trial
             .seen()
             .iter()
-            .any(|seen| seen.with_key && seen.path.starts_with(&path));
+            .any(|request| request.with_key && request.path.starts_with(&path));
         all_work &= works;
         let (result, next) = if works {
             ("works".to_owned(), "")
         } else {
-            (said, client.advice)
+            (error_line, client.advice)
         };
         records.push(
             Record::new()
@@ -294,29 +294,29 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     Ok(if all_work { DONE } else { Exit::Failure as u8 })
 }
 
-async fn succeeds(words: &[&str]) -> bool {
+async fn succeeds(command_line: &[&str]) -> bool {
     let mut command = Command::new("env");
     command
-        .args(words)
+        .args(command_line)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     command.status().await.is_ok_and(|status| status.success())
 }
 
-/// The last line that a command writes to its standard error.
-async fn last_words(mut command: Command) -> String {
+/// Runs a command, and returns the last line of its standard error.
+async fn last_error_line(mut command: Command) -> String {
     command.stdin(Stdio::null()).kill_on_drop(true);
     match timeout(CHECKED_WITHIN, command.output()).await {
-        Err(_) => "it does not end".to_owned(),
+        Err(_) => "timed out".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Ok(Ok(output)) => {
             let text = String::from_utf8_lossy(&output.stderr);
-            let noise =
+            let is_noise =
                 |line: &str| line.trim().is_empty() || line.starts_with("Picked up") || line.starts_with("Node.js v");
-            let last = text.lines().rev().find(|line| !noise(line));
+            let last = text.lines().rev().find(|line| !is_noise(line));
             let last = last.unwrap_or("its request did not come through the proxy").trim();
-            last.chars().take(ERROR_LETTERS).collect()
+            last.chars().take(ERROR_CHARS_MAX).collect()
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `--env-file`: what the files of a project add to the command line.
+//! `--env-file`: loads the secrets, proxied APIs and plain variables that a project's files add to the command line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -17,130 +17,132 @@ use super::Run;
 use super::bindings::{self, Binding, EnvFileBindings};
 use super::guard::Guard;
 
-/// The files of a run, in their order. A later one overrides an earlier one.
+/// The `--env-file` files of a run, in order. A later file overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(EnvFileBindings, ConfirmedReferences)>);
 
-/// What files with references hold beside these.
+/// The plain variables of the `.env` files that contain references.
 #[derive(Default)]
-pub(super) struct Plain {
+pub(super) struct PlainVariables {
     texts: Vec<Zeroizing<String>>,
-    /// The variables that are references. The command must have each: it may load the file itself, and take that for its key.
-    pub(super) referring: BTreeSet<String>,
+    /// The names of the variables that are references. Each must be set for the command, which might otherwise load the
+    /// file itself and use the reference as its key.
+    pub(super) reference_names: BTreeSet<String>,
 }
 
 impl EnvFiles {
     pub(super) fn read(run: &Run, settings: &Settings) -> Result<Self, Error> {
-        let mut all: Vec<(EnvFileBindings, ConfirmedReferences)> = Vec::new();
+        let mut loaded: Vec<(EnvFileBindings, ConfirmedReferences)> = Vec::new();
         let files = &run.given.env_file;
         let read: Vec<Result<EnvFileBindings, Error>> = files.iter().map(|file| bindings::of_file(file)).collect();
-        let has_references = read.iter().flatten().any(|named| named.text.is_some());
-        for (file, named) in files.iter().zip(read) {
-            let mut named = match named {
-                // Beside a file with references, a project's other files need no mark.
-                Err(_) if has_references && is_of_project(file) => bindings::of_text(&bindings::text_of(file)?, file)?,
-                named => named?,
+        let has_references = read.iter().flatten().any(|file_bindings| file_bindings.text.is_some());
+        for (file, file_bindings) in files.iter().zip(read) {
+            let mut file_bindings = match file_bindings {
+                // If one file has references, the project's other files need no marker line.
+                Err(_) if has_references && has_dotenv_name(file) => bindings::of_text(&bindings::read_env_file(file)?, file)?,
+                file_bindings => file_bindings?,
             };
             if files.len() == 1 {
-                warn_of_local_file(file, &named);
+                warn_of_local_file(file, &file_bindings);
             }
             // An API on the command line replaces the same one of a file.
-            named
+            file_bindings
                 .apis
-                .retain(|api| run.proxied.apis.iter().all(|closer| closer.name() != api.name()));
-            for (earlier, _) in &mut all {
-                let is_proxied = |name: &String| named.proxied.iter().any(|variable| variable.name == *name);
+                .retain(|api| run.proxied.apis.iter().all(|explicit| explicit.name() != api.name()));
+            for (earlier, _) in &mut loaded {
+                let is_proxied = |name: &String| file_bindings.proxied.iter().any(|variable| variable.name == *name);
                 earlier
                     .variables
-                    .retain(|variable| !named.plain.contains(&variable.name) && !is_proxied(&variable.name));
+                    .retain(|variable| !file_bindings.plain.contains(&variable.name) && !is_proxied(&variable.name));
             }
-            all.push((named, ConfirmedReferences::of(file, settings)?));
+            loaded.push((file_bindings, ConfirmedReferences::of(file, settings)?));
         }
-        if all.iter().any(|(_, agreed)| !agreed.consents.is_empty()) {
-            let mut with_values = all.iter_mut().filter(|(named, _)| named.text.is_some());
-            with_values.try_for_each(|(_, agreed)| agreed.note_values())?;
+        if loaded.iter().any(|(_, confirmed)| !confirmed.consents.is_empty()) {
+            let mut with_values = loaded.iter_mut().filter(|(file_bindings, _)| file_bindings.text.is_some());
+            with_values.try_for_each(|(_, confirmed)| confirmed.note_values())?;
         }
-        Ok(Self(all))
+        Ok(Self(loaded))
     }
 
     pub(super) fn have_apis(&self) -> bool {
-        self.0.iter().any(|(named, _)| !named.apis.is_empty())
+        self.0.iter().any(|(bindings, _)| !bindings.apis.is_empty())
     }
 
     pub(super) fn have_secrets(&self) -> bool {
-        self.have_apis() || self.0.iter().any(|(named, _)| !named.variables.is_empty())
+        self.have_apis() || self.0.iter().any(|(bindings, _)| !bindings.variables.is_empty())
     }
 
-    /// The secrets that the files add, once the user has agreed. References yield to all that the user gives in other ways.
-    pub(super) fn agreed(
+    /// Returns the secrets and plain variables that the files add, after the user has confirmed them. Anything that the
+    /// user sets in another way takes precedence over a reference.
+    pub(super) fn confirm(
         self,
         run: &Run,
-        of_folders: &BTreeMap<String, Path>,
-    ) -> Result<(EnvFileBindings, Plain), Error> {
-        let is_asked = |variable: &Binding| {
+        folder_secrets: &BTreeMap<String, Path>,
+    ) -> Result<(EnvFileBindings, PlainVariables), Error> {
+        let is_explicit = |variable: &Binding| {
             run.given
                 .env
                 .iter()
                 .chain(&run.given.files)
-                .any(|asked| asked.name == variable.name)
+                .any(|explicit| explicit.name == variable.name)
         };
-        let (mut all, mut plain) = (EnvFileBindings::default(), Plain::default());
-        for (mut named, mut agreed) in self.0 {
-            if named.text.is_some() {
-                plain.referring.extend(
-                    named
+        let (mut merged, mut plain) = (EnvFileBindings::default(), PlainVariables::default());
+        for (mut file_bindings, mut confirmed) in self.0 {
+            if file_bindings.text.is_some() {
+                plain.reference_names.extend(
+                    file_bindings
                         .variables
                         .iter()
-                        .chain(&named.proxied)
+                        .chain(&file_bindings.proxied)
                         .map(|variable| variable.name.clone()),
                 );
-                named.variables.retain(|variable| {
-                    !is_asked(variable) && !of_folders.contains_key(&variable.name) && !stays_set(&variable.name)
+                file_bindings.variables.retain(|variable| {
+                    !is_explicit(variable) && !folder_secrets.contains_key(&variable.name) && !keeps_inherited_value(&variable.name)
                 });
             }
-            // Taking the mark out of a file must not be a way around the question.
-            if named.text.is_some() || !agreed.consents.is_empty() {
-                let apis = named
+            // Removing the marker line from a file must not bypass the confirmation.
+            if file_bindings.text.is_some() || !confirmed.consents.is_empty() {
+                let apis = file_bindings
                     .apis
                     .iter()
                     .map(|api| format!("proxy {}={}", api.name(), api.path));
-                agreed.ask(
-                    named
+                confirmed.ask(
+                    file_bindings
                         .variables
                         .iter()
-                        .filter(|variable| !is_asked(variable))
+                        .filter(|variable| !is_explicit(variable))
                         .map(Binding::line)
                         .chain(apis),
                 )?;
             }
-            all.variables.extend(named.variables);
-            all.apis.extend(named.apis);
-            plain.texts.extend(named.text);
+            merged.variables.extend(file_bindings.variables);
+            merged.apis.extend(file_bindings.apis);
+            plain.texts.extend(file_bindings.text);
         }
-        Ok((all, plain))
+        Ok((merged, plain))
     }
 }
 
-/// Returns whether it is named as loaders expect: `.env`, `.env.local` and so on.
-fn is_of_project(file: &FilePath) -> bool {
+/// Returns whether the file has a name that dotenv loaders expect: `.env`, `.env.local` and so on.
+fn has_dotenv_name(file: &FilePath) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     name == ".env" || name.starts_with(".env.")
 }
 
 /// Warns if `.env.local` has other values for variables of `.env`. The program's loader cannot apply them after `run`.
-fn warn_of_local_file(file: &FilePath, named: &EnvFileBindings) {
+fn warn_of_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
     let local = file.with_added_extension("local");
-    let (Some(text), true) = (&named.text, local.is_file()) else {
+    let (Some(text), true) = (&file_bindings.text, local.is_file()) else {
         return;
     };
     let variables = |text: &str| dotenv::parse_beside(text, Vec::new()).map(|(variables, _)| variables);
-    let (Ok(own), Ok(locals)) = (
+    let (Ok(base_variables), Ok(locals)) = (
         variables(text),
-        bindings::text_of(&local).and_then(|text| variables(&text)),
+        bindings::read_env_file(&local).and_then(|text| variables(&text)),
     ) else {
         return;
     };
     let differs = |local: &&Variable| {
-        own.iter()
+        base_variables.iter()
             .any(|variable| variable.name == local.name && variable.value != local.value)
     };
     let names: Vec<&str> = locals
@@ -157,8 +159,9 @@ fn warn_of_local_file(file: &FilePath, named: &EnvFileBindings) {
     }
 }
 
-/// A shell that has loaded the file has its references, also within other values.
-fn is_value(value: &OsString) -> bool {
+/// Returns whether an inherited value contains no reference. A shell that has sourced the file has its references, even
+/// inside other values.
+fn has_no_reference(value: &OsString) -> bool {
     let is_path = |rest: &str| {
         rest.split_once('/')
             .is_some_and(|(folder, _)| Path::parse(folder).is_ok())
@@ -166,20 +169,21 @@ fn is_value(value: &OsString) -> bool {
     !value.to_string_lossy().split(PREFIX).skip(1).any(is_path)
 }
 
-/// As with the libraries that load such files, `DATABASE_URL=… npm test` does not reach the file's database.
-fn stays_set(name: &str) -> bool {
-    let is_set = std::env::var_os(name).as_ref().is_some_and(is_value);
+/// Returns whether the variable is already set, and warns if so. As with dotenv libraries, the environment wins, so
+/// `DATABASE_URL=… npm test` does not reach the file's database.
+fn keeps_inherited_value(name: &str) -> bool {
+    let is_set = std::env::var_os(name).as_ref().is_some_and(has_no_reference);
     if is_set {
-        say(&format!("warning: {name} is set already, and keeps its value"));
+        say(&format!("warning: {name} is already set, and keeps its value"));
     }
     is_set
 }
 
-impl Plain {
+impl PlainVariables {
     /// Returns the variables of all files but those that are `set`. As with Next.js and Vite, `${NAME}` stands for the value in the
     /// last file that has `NAME`, so that `DB_HOST` in `.env.local` also counts for a URL in `.env`.
     fn variables(&self, set: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
-        // Each text has parsed before, and values change nothing about that.
+        // Each text was parsed successfully before, and the values do not affect that.
         let parse = |text: &str, set| {
             dotenv::parse_beside(text, set)
                 .map(|(variables, _)| variables)
@@ -199,38 +203,39 @@ impl Plain {
                 }
             }
         }
-        let whole = Zeroizing::new(Vec::from_iter(self.texts.iter().map(|text| text.as_str())).join("\n"));
-        let mut overridden = parse(&whole, set());
+        let combined = Zeroizing::new(self.texts.iter().map(|text| text.as_str()).collect::<Vec<_>>().join("\n"));
+        let mut overridden = parse(&combined, set());
         overridden.retain(|variable| needed_early.contains(&variable.name));
         let copies = overridden
             .iter()
             .map(|variable| Variable::new(&variable.name, &variable.value));
-        let others = parse(&whole, set().into_iter().chain(copies).collect());
+        let others = parse(&combined, set().into_iter().chain(copies).collect());
         overridden.extend(others);
         overridden
     }
 
-    /// Adds the variables that the command lacks by now. `${NAME}` in them stands for what the command has.
-    pub(super) fn give(&self, command: &mut Command, guard: &Guard, is_apart: bool) {
+    /// Sets the variables that the command does not have yet. `${NAME}` in them expands to the command's value of
+    /// `NAME`.
+    pub(super) fn apply_to(&self, command: &mut Command, guard: &Guard, is_isolated: bool) {
         if self.texts.is_empty() {
             return;
         }
-        let mut has = BTreeMap::from_iter(std::env::vars_os().filter(|(_, value)| is_value(value)));
+        let mut environment = BTreeMap::from_iter(std::env::vars_os().filter(|(_, value)| has_no_reference(value)));
         for (name, value) in command.get_envs() {
             match value {
-                Some(value) => has.insert(name.to_owned(), value.to_owned()),
-                None => has.remove(name),
+                Some(value) => environment.insert(name.to_owned(), value.to_owned()),
+                None => environment.remove(name),
             };
         }
-        // Those that the proxy or its guard has removed.
-        for name in &self.referring {
-            command.env(name, has.entry(name.into()).or_default());
+        // A reference that the proxy or the guard has removed is set to an empty value.
+        for name in &self.reference_names {
+            command.env(name, environment.entry(name.into()).or_default());
         }
         let set = || {
             let variable = |(name, value): (&OsString, &OsString)| {
                 Variable::new(&name.to_string_lossy(), &value.to_string_lossy())
             };
-            has.iter().map(variable).collect()
+            environment.iter().map(variable).collect()
         };
         for variable in self.variables(set) {
             if let Some(unset) = &variable.unset {
@@ -239,9 +244,9 @@ impl Plain {
                     variable.name
                 ));
             }
-            if is_apart && variable.name.starts_with("LD_") {
+            if is_isolated && variable.name.starts_with("LD_") {
                 say(&format!(
-                    "warning: {} of a file would act before anything is hidden, and is left out; set it yourself",
+                    "warning: {} from a file is ignored, because it would take effect before the sandbox; set it yourself",
                     variable.name
                 ));
             } else if !guard.owns(&variable.name) {

@@ -13,14 +13,14 @@ use symbolon_wire::rights::EXTENSION_MARK;
 
 use crate::child::tell;
 
-/// The longest pause between two looks. Nodes report a new approval immediately.
-const LOOK_EVERY: Duration = Duration::from_secs(600);
+/// The longest pause between two checks of the approvals. Nodes report a new approval immediately.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause after the nodes did not answer.
-const RETRY_EVERY: Duration = Duration::from_secs(10);
-/// Added to a wait, because this machine knows the cluster's time only approximately.
-const MARGIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The time added to a wait, because this machine knows the cluster's time only approximately.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// Watches the approvals that cover `paths`, and asks once about each before it expires.
+/// Watches the approvals that cover `paths`, and requests an extension of each once before it expires.
 pub(super) async fn request_in_time(
     client: &Client,
     rights: Option<&Rights>,
@@ -37,8 +37,8 @@ pub(super) async fn request_in_time(
         let pause = match request_due(client, paths, &purpose, &mut requested).await {
             Ok(pause) => pause,
             // Nodes of an earlier build have no approvals, and a suspended agent has none that count.
-            Err(Code::Malformed | Code::UnknownVersion | Code::UnknownKey | Code::Denied) => LOOK_EVERY,
-            Err(_) => RETRY_EVERY,
+            Err(Code::Malformed | Code::UnknownVersion | Code::UnknownKey | Code::Denied) => CHECK_INTERVAL,
+            Err(_) => RETRY_INTERVAL,
         };
         rights.changed(pause).await;
     }
@@ -55,11 +55,11 @@ async fn request_due(
     let holders = client.holders(client.identity().name()).await;
     let holders = holders.map_err(|error| error.code)?;
     let approvals = holders.iter().flat_map(|holder| &holder.approvals);
-    let mut pause = LOOK_EVERY;
+    let mut pause = CHECK_INTERVAL;
     for approval in approvals.filter(|approval| !approval.refused) {
         let now_ms = client.ask_the_time().await;
         if !approval.expires_soon(now_ms) {
-            pause = pause.min(Duration::from_millis(approval.extendable_from_ms() - now_ms) + MARGIN);
+            pause = pause.min(Duration::from_millis(approval.extendable_from_ms() - now_ms) + CLOCK_MARGIN);
             continue;
         }
         let is_covered = |path: &&String| approval.what.iter().any(|item| item.covers("read", path, false));

@@ -1,4 +1,4 @@
-//! Files that only their owner can read, for as long as a command runs.
+//! Temporary files that exist while a command runs. Only their owner can read those that hold secrets.
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, Permissions};
@@ -16,40 +16,41 @@ use symbolon_wire::path::Path;
 use tempfile::TempDir;
 
 use crate::guard::Guard;
-use crate::proxy::Proxying;
+use crate::proxy::RunningProxy;
 
-/// Linux keeps this folder in memory, so that nothing reaches a disk.
-const MEMORY: &str = "/dev/shm";
+/// A directory that Linux keeps in memory, so that nothing reaches a disk.
+const MEMORY_DIR: &str = "/dev/shm";
 
-/// How the names of these folders begin.
+/// The name prefix of a run's temporary directories.
 const PREFIX: &str = "symbolon-run-";
 
-/// Where systems keep the certificates that they trust.
-const SYSTEM: [&str; 4] = [
+/// The usual locations of the system's CA bundle.
+const SYSTEM_CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
 
-/// The files, which are removed when this is dropped.
+/// The temporary files of a run, which are removed when this is dropped.
 #[derive(Default)]
 pub(super) struct Files {
-    /// Values, and what only this user may reach.
-    private: Option<Folder>,
-    /// Files without secrets. They lie among other temporary files, because sandboxes of agents replace `/dev`.
-    shared: Option<Folder>,
+    /// The directory for secret values and anything else that only this user may access.
+    private: Option<LockedDir>,
+    /// The directory for files without secrets. It is among the other temporary files, because agents' sandboxes
+    /// replace `/dev`.
+    shared: Option<LockedDir>,
 }
 
-/// A folder, which this run keeps locked.
-type Folder = (TempDir, File);
+/// A temporary directory, and the handle with which this run keeps it locked.
+type LockedDir = (TempDir, File);
 
 impl Files {
     /// Writes a value into a file with the secret's name, because programs look at its extension.
     pub(super) fn add(&mut self, variable: &str, path: &Path, value: &[u8]) -> Result<PathBuf, Error> {
         let folder = self.private()?.join(variable);
-        let made = DirBuilder::new().mode(0o700).create(&folder);
-        made.map_err(|error| local(format!("--file {variable} cannot be kept, or was given twice: {error}")))?;
+        let result = DirBuilder::new().mode(0o700).create(&folder);
+        result.map_err(|error| local(format!("--file {variable} cannot be stored, or was given twice: {error}")))?;
         let name = path.as_str().rsplit('/').next().unwrap_or("value");
         write(folder.join(name), value, 0o600)
     }
@@ -59,7 +60,7 @@ impl Files {
         write(self.shared()?.join(name), content, 0o644)
     }
 
-    /// Writes a changed copy of the user's own settings, which may hold logins for other hosts.
+    /// Writes a modified copy of the user's own settings, which may hold credentials for other hosts.
     fn write_settings(&mut self, name: &str, text: &str) -> Result<PathBuf, Error> {
         write(self.shared()?.join(name), text.as_bytes(), 0o600)
     }
@@ -74,7 +75,7 @@ impl Files {
         let authority = server.authority().der();
         let pem = self.write("certificates.pem", roots.pem_with(authority).as_bytes())?;
         // Few users have these files.
-        let given = |variable: &str, name: &str| {
+        let read_settings = |variable: &str, name: &str| {
             let path = std::env::var_os(variable)
                 .filter(|path| !path.is_empty())
                 .map(PathBuf::from);
@@ -82,8 +83,8 @@ impl Files {
             let text = path.and_then(|path| std::fs::read_to_string(path).ok());
             guard.text(text.unwrap_or_default())
         };
-        let settings = [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| given("", name));
-        let npm = clients::npm(&given("npm_config_userconfig", ".npmrc"), server);
+        let settings = [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| read_settings("", name));
+        let npm = clients::npm(&read_settings("npm_config_userconfig", ".npmrc"), server);
         let python = self.shared()?.join("python");
         std::fs::create_dir(&python).map_err(|error| file(&python, &error))?;
         write(python.join(clients::PYTHON.0), clients::PYTHON.1.as_bytes(), 0o644)?;
@@ -91,7 +92,7 @@ impl Files {
         write(python.join("authority.pem"), authority_pem, 0o644)?;
         Ok(clients::Files {
             java: self.write("certificates.jks", &roots.java_with(authority))?,
-            wget: self.write_settings("wgetrc", &clients::wget(&given("WGETRC", ".wgetrc"), &pem))?,
+            wget: self.write_settings("wgetrc", &clients::wget(&read_settings("WGETRC", ".wgetrc"), &pem))?,
             npm: npm.map(|text| self.write_settings("npmrc", &text)).transpose()?,
             other_proxy: settings.iter().any(|text| text.contains("proxy")),
             node: self.write("proxy.cjs", clients::NODE.as_bytes())?,
@@ -100,99 +101,100 @@ impl Files {
         })
     }
 
-    /// The system's files of trusted certificates, each with a copy to which the run's authority is added: libraries such
-    /// as libcurl read no variable.
-    pub(super) fn system_certificates(&mut self, proxy: &Proxying) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
-        let found: BTreeSet<PathBuf> = SYSTEM
+    /// Copies the system's CA bundles and appends the run's CA, because libraries such as libcurl read no variable.
+    /// Returns pairs of the copy's path and the original path.
+    pub(super) fn system_certificates(&mut self, proxy: &RunningProxy) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+        let bundles: BTreeSet<PathBuf> = SYSTEM_CA_BUNDLES
             .iter()
-            .filter_map(|place| FilePath::new(place).canonicalize().ok())
+            .filter_map(|path| FilePath::new(path).canonicalize().ok())
             .collect();
-        let copy = |(number, place): (usize, PathBuf)| {
-            let mut text = std::fs::read(&place).map_err(|error| file(&place, &error))?;
+        let copy = |(number, path): (usize, PathBuf)| {
+            let mut text = std::fs::read(&path).map_err(|error| file(&path, &error))?;
             text.extend(format!("\n{}", proxy.server.authority().pem()).into_bytes());
             let copy = self.write(&format!("system-{number}.pem"), &text)?;
-            Ok((copy, place))
+            Ok((copy, path))
         };
-        found.into_iter().enumerate().map(copy).collect()
+        bundles.into_iter().enumerate().map(copy).collect()
     }
 
-    /// Copies of ssh's settings: it takes them from root and from its user alone, and in a command's own namespace the files of
-    /// root are nobody's.
+    /// Copies the system's ssh settings, and returns pairs of the copy's path and the original path. ssh accepts only
+    /// files that root or its user owns, and in the command's namespace root's files belong to `nobody`.
     pub(super) fn ssh_settings(&mut self) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
         if rustix::process::geteuid().is_root() {
             return Ok(Vec::new());
         }
-        let all = std::fs::read_dir("/etc/ssh/ssh_config.d")
+        let entries = std::fs::read_dir("/etc/ssh/ssh_config.d")
             .into_iter()
             .flatten()
             .flatten();
-        let places = all.filter_map(|entry| entry.path().canonicalize().ok());
-        let texts = places.filter_map(|place| Some((std::fs::read(&place).ok()?, place)));
-        let copy = |(number, (text, place)): (usize, (Vec<u8>, PathBuf))| {
-            Ok((self.write(&format!("ssh-{number}.conf"), &text)?, place))
+        let paths = entries.filter_map(|entry| entry.path().canonicalize().ok());
+        let texts = paths.filter_map(|path| Some((std::fs::read(&path).ok()?, path)));
+        let copy = |(number, (text, path)): (usize, (Vec<u8>, PathBuf))| {
+            Ok((self.write(&format!("ssh-{number}.conf"), &text)?, path))
         };
         texts.enumerate().map(copy).collect()
     }
 
-    /// The folder that only this user may enter.
+    /// Returns the directory that only this user may enter, and creates it if necessary.
     pub(super) fn private(&mut self) -> Result<&FilePath, Error> {
-        folder(&mut self.private, &[MEMORY.into(), std::env::temp_dir()], 0o700)
+        folder(&mut self.private, &[MEMORY_DIR.into(), std::env::temp_dir()], 0o700)
     }
 
-    /// The folder of files without secrets, which other users may read: a command of root may start programs of theirs.
+    /// Returns the directory for files without secrets. Other users may read it, because a command that runs as root
+    /// may start programs as those users.
     pub(super) fn shared(&mut self) -> Result<&FilePath, Error> {
         // Not every client takes a path with a space.
-        let temporary = Some(std::env::temp_dir()).filter(|place| !place.to_string_lossy().contains(' '));
-        let places: Vec<PathBuf> = temporary.into_iter().chain(["/tmp".into(), MEMORY.into()]).collect();
-        folder(&mut self.shared, &places, 0o755)
+        let temporary = Some(std::env::temp_dir()).filter(|path| !path.to_string_lossy().contains(' '));
+        let candidates: Vec<PathBuf> = temporary.into_iter().chain(["/tmp".into(), MEMORY_DIR.into()]).collect();
+        folder(&mut self.shared, &candidates, 0o755)
     }
 }
 
-fn write(place: PathBuf, content: &[u8], mode: u32) -> Result<PathBuf, Error> {
+fn write(path: PathBuf, content: &[u8], mode: u32) -> Result<PathBuf, Error> {
     let mut new = File::options();
     new.write(true).create_new(true).mode(mode);
-    new.open(&place)
+    new.open(&path)
         .and_then(|mut new| new.write_all(content))
-        .map_err(|error| file(&place, &error))?;
-    Ok(place)
+        .map_err(|error| file(&path, &error))?;
+    Ok(path)
 }
 
-/// Makes the folder in the first place where that is possible.
-fn folder<'a>(folder: &'a mut Option<Folder>, places: &[PathBuf], mode: u32) -> Result<&'a FilePath, Error> {
-    let make = |place: &PathBuf| {
+/// Returns the directory, after creating it under the first usable path in `candidates` if it does not exist yet.
+fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u32) -> Result<&'a FilePath, Error> {
+    let make = |parent: &PathBuf| {
         let mode = Permissions::from_mode(mode);
         let new = tempfile::Builder::new()
             .prefix(PREFIX)
             .permissions(mode)
-            .tempdir_in(place)?;
+            .tempdir_in(parent)?;
         let lock = File::open(new.path())?;
         lock.lock()?;
         Ok((new, lock))
     };
-    let made = match folder {
-        Some(made) => made,
+    let created = match folder {
+        Some(created) => created,
         none => {
-            let mut made: io::Result<Folder> = Err(io::ErrorKind::NotFound.into());
-            for place in places {
-                made = made.or_else(|_| make(place));
+            let mut created: io::Result<LockedDir> = Err(io::ErrorKind::NotFound.into());
+            for parent in candidates {
+                created = created.or_else(|_| make(parent));
             }
-            none.insert(made.map_err(|error| local(format!("a folder for files of this run: {error}")))?)
+            none.insert(created.map_err(|error| local(format!("cannot create a temporary directory for this run: {error}")))?)
         }
     };
-    Ok(made.0.path())
+    Ok(created.0.path())
 }
 
-/// A run that was killed leaves its folder behind, and the system releases its lock.
-pub(super) fn remove_those_of_killed_runs() {
-    let is_left = |folder: &FilePath| {
+/// Removes the directories that killed runs have left behind. The kernel has released their locks.
+pub(super) fn remove_stale_directories() {
+    let is_stale = |folder: &FilePath| {
         let open = File::open(folder).ok()?;
         // A run that is just starting has not locked its folder yet.
         let age = open.metadata().ok()?.modified().ok()?.elapsed().ok()?;
         Some(age > STARTED_WITHIN && open.try_lock().is_ok())
     };
-    let folders = [PathBuf::from(MEMORY), std::env::temp_dir()];
+    let folders = [PathBuf::from(MEMORY_DIR), std::env::temp_dir()];
     for entry in folders.iter().flat_map(std::fs::read_dir).flatten().flatten() {
-        if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_left(&entry.path()) == Some(true) {
+        if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_stale(&entry.path()) == Some(true) {
             // If this fails, the next run tries it again.
             std::fs::remove_dir_all(entry.path()).ok();
         }

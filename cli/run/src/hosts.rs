@@ -1,5 +1,5 @@
-//! Asks before a key goes to a host that only a project's file names: the author of a repository must not decide where
-//! its users' keys go.
+//! Asks for confirmation before a key is sent to a host that only a project's file names. The author of a repository
+//! must not decide where its users' keys go.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -15,13 +15,13 @@ use symbolon_proxy::host::HTTPS;
 
 use crate::proxy::Api;
 
-/// The entry of a secret's metadata that names the hosts for its value.
-const ENTRY: &str = "hosts";
+/// The metadata key that lists the hosts to which a secret may be sent.
+const HOSTS_KEY: &str = "hosts";
 
-/// Succeeds if the secret's metadata names all hosts, or if the user agreed to them before or agrees now.
-pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> Result<(), Error> {
+/// Succeeds if the secret's metadata lists all of the API's hosts, or if the user confirms them now or did so before.
+pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> Result<(), Error> {
     let hosts: BTreeSet<&str> = api.service.sites.iter().map(|site| site.host.as_str()).collect();
-    if in_metadata(client, api)
+    if hosts_in_metadata(client, api)
         .await?
         .is_superset(&hosts.iter().map(|host| (*host).to_owned()).collect())
     {
@@ -32,7 +32,7 @@ pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> R
         HTTPS => site.host.clone(),
         port => format!("{}:{port}", site.host),
     };
-    let places = Vec::from_iter(api.service.sites.iter().map(with_port)).join(",");
+    let addresses = api.service.sites.iter().map(with_port).collect::<Vec<_>>().join(",");
     let subject = format!("{} {hosts}", api.path);
     let mut consents = Consents::load(settings.user_file.with_file_name(AGREED_HOSTS), settings)?;
     if consents.covers(&subject) {
@@ -42,8 +42,8 @@ pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> R
         "A file of this project sends {} to {hosts}. Allow that? [y/N]",
         api.path
     );
-    let asked = io::stdin().is_terminal() && io::stderr().is_terminal();
-    if asked && matches!(answer(&question)?.as_str(), "y" | "yes") {
+    let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+    if is_interactive && matches!(answer(&question)?.as_str(), "y" | "yes") {
         return consents.add([subject]);
     }
     Err(usage(format!(
@@ -51,19 +51,19 @@ pub(super) async fn agreed(client: &Client, api: &Api, settings: &Settings) -> R
         api.path
     ))
     .next(format!(
-        "symbolon metadata set {} {ENTRY}={hosts}, or --proxy {}={}@{places}",
+        "symbolon metadata set {} {HOSTS_KEY}={hosts}, or --proxy {}={}@{addresses}",
         api.path, api.service.name, api.path
     )))
 }
 
-async fn in_metadata(client: &Client, api: &Api) -> Result<BTreeSet<String>, Error> {
-    let found = match while_waiting("reading", client.metadata(api.path.as_str())).await {
-        Ok(found) => found,
+async fn hosts_in_metadata(client: &Client, api: &Api) -> Result<BTreeSet<String>, Error> {
+    let metadata = match while_waiting("reading", client.metadata(api.path.as_str())).await {
+        Ok(metadata) => metadata,
         // A user may read a value without its metadata.
         Err(error) if error.code == symbolon_wire::Code::Denied => return Ok(BTreeSet::new()),
         Err(error) => return Err(error),
     };
-    let entry = found.custom.iter().find(|entry| entry.key == ENTRY);
+    let entry = metadata.custom.iter().find(|entry| entry.key == HOSTS_KEY);
     let hosts = entry
         .map(|entry| entry.text.as_str())
         .unwrap_or_default()

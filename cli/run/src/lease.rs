@@ -1,4 +1,4 @@
-//! `--lease`: database accounts that begin with the command, and end with it.
+//! `--lease`: database accounts that are created when the command starts, and revoked when it exits.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -21,10 +21,10 @@ use super::files::Files;
 use crate::child::tell;
 use crate::lease_tls::{certificates_for, unverified_warning};
 
-/// With this name the parts of a login get the variables that `psql` reads.
+/// The lease name that sets the variables that `psql` reads, such as `PGUSER`.
 const LIBPQ: &str = "PG";
 
-/// `NAME=DATABASE/ROLE`.
+/// An argument of `--lease`, written as `NAME=DATABASE/ROLE`.
 #[derive(Debug, Clone)]
 pub(super) struct LeaseRequest {
     name: String,
@@ -45,15 +45,15 @@ impl FromStr for LeaseRequest {
     }
 }
 
-/// How the variables with the parts of a login begin.
-fn stem(name: &str) -> String {
+/// Returns the prefix of the variables that hold the parts of a lease's credentials.
+fn variable_prefix(name: &str) -> String {
     match name {
         LIBPQ => LIBPQ.to_owned(),
         name => format!("{}_", name.strip_suffix("_URL").unwrap_or(name)),
     }
 }
 
-/// A lease of a command.
+/// A lease, with the name of the variable through which the command gets it.
 struct NamedLease {
     /// The name of its variable.
     name: String,
@@ -63,7 +63,8 @@ struct NamedLease {
 }
 
 impl NamedLease {
-    /// `DB` holds the URL; `DB_USER` and others hold its parts. For `DATABASE_URL` these are `DATABASE_USER` and so on.
+    /// Returns the lease's variables. `DB` holds the URL, and `DB_USER` and others hold its parts. For `DATABASE_URL`,
+    /// these are `DATABASE_USER` and so on.
     fn variables(&self) -> Vec<(String, OsString)> {
         let (name, lease, role) = (&self.name, &self.lease, self.lease.record());
         let mut parts: Vec<(&str, OsString)> = vec![
@@ -76,16 +77,16 @@ impl NamedLease {
                 role.address.name.clone().into(),
             ),
         ];
-        let stem = stem(name);
+        let prefix = variable_prefix(name);
         // A role of an earlier build only requires TLS, and must not weaken what the user has set.
-        let user_verifies = std::env::var(format!("{stem}SSLMODE")).is_ok_and(|mode| mode.starts_with("verify"));
+        let user_verifies = std::env::var(format!("{prefix}SSLMODE")).is_ok_and(|mode| mode.starts_with("verify"));
         if role.verification.is_some() || !user_verifies {
             parts.extend(role.ssl_mode().map(|mode| ("SSLMODE", mode.into())));
         }
         parts.extend(self.ca_file.iter().map(|file| ("SSLROOTCERT", file.into())));
 
         let url = OsStr::from_bytes(lease.url(self.ca_file.as_deref()).expose()).to_owned();
-        let parts = parts.into_iter().map(|(part, value)| (format!("{stem}{part}"), value));
+        let parts = parts.into_iter().map(|(part, value)| (format!("{prefix}{part}"), value));
         parts.chain([(name.clone(), url)]).collect()
     }
 }
@@ -94,25 +95,25 @@ impl NamedLease {
 pub(super) struct Leases(Vec<NamedLease>);
 
 impl Leases {
-    /// Gets all, or none.
+    /// Acquires all requested leases. If one fails, those already acquired are revoked.
     pub(super) async fn begin(
         client: &Client,
-        asked: &[LeaseRequest],
+        requests: &[LeaseRequest],
         purpose: &str,
         files: &mut Files,
     ) -> Result<Self, Error> {
-        if let Some(twice) = asked.iter().find(|one| {
-            asked
+        if let Some(duplicate) = requests.iter().find(|candidate| {
+            requests
                 .iter()
-                .filter(|other| stem(&other.name) == stem(&one.name))
+                .filter(|other| variable_prefix(&other.name) == variable_prefix(&candidate.name))
                 .count()
                 > 1
         }) {
-            return Err(usage(format!("two leases would both set {}USER", stem(&twice.name)))
+            return Err(usage(format!("two leases would both set {}USER", variable_prefix(&duplicate.name)))
                 .next("give each a name of its own"));
         }
         let mut leases = Self(Vec::new());
-        for request in asked {
+        for request in requests {
             if let Err(error) = leases.add(client, request, purpose, files).await {
                 leases.end().await;
                 return Err(error);
@@ -155,19 +156,19 @@ impl Leases {
         self.0.iter().flat_map(NamedLease::variables).collect()
     }
 
-    /// Renews each for as long as its right holds, and then sends the path of its role to `lost`.
-    pub(super) async fn keep(
+    /// Renews each lease for as long as access is allowed. Then revokes it, and sends the path of its role to `lost`.
+    pub(super) async fn keep_renewed(
         &mut self,
         rights: Option<&Rights>,
-        every: Duration,
+        interval: Duration,
         lost: Option<UnboundedSender<String>>,
     ) -> Infallible {
         let Some(rights) = rights else { return pending().await };
-        let keep = async |NamedLease { name, lease, .. }: &mut NamedLease| {
-            let why = lease.keep(rights.clone(), every, |line| tell(&printable(line))).await;
+        let renew = async |NamedLease { name, lease, .. }: &mut NamedLease| {
+            let reason = lease.keep(rights.clone(), interval, |line| tell(&printable(line))).await;
             tell(&printable(&format!(
                 "symbolon ends the account in {name}: {}",
-                why.message
+                reason.message
             )));
             while lease.end().await.is_err() {
                 tokio::time::sleep(Duration::from_secs(3)).await;
@@ -177,20 +178,20 @@ impl Leases {
                 let _ = lost.send(lease.role().path());
             }
         };
-        join_all(self.0.iter_mut().map(keep)).await;
+        join_all(self.0.iter_mut().map(renew)).await;
         pending().await
     }
 
-    /// A failure here leaves the command's exit code as it is.
+    /// Revokes all leases. A failure only prints a warning, and does not change the command's exit code.
     pub(super) async fn end(self) {
         let end = async |NamedLease { name, mut lease, .. }: NamedLease| {
             if let Err(error) = lease.end().await {
                 say(&printable(&format!(
-                    "warning: the account in {name} stays until its term is over: {}",
+                    "warning: the account in {name} remains until its TTL expires: {}",
                     error.in_one_line()
                 )));
             }
         };
-        while_waiting("ending the account", join_all(self.0.into_iter().map(end))).await;
+        while_waiting("revoking the account", join_all(self.0.into_iter().map(end))).await;
     }
 }

@@ -1,5 +1,5 @@
-//! `symbolon run -- CMD` gives a command secrets, in its environment or in files, and masks them in its output; or lets it use
-//! keys through a proxy, without having them.
+//! `symbolon run -- CMD` passes secrets to a command in its environment or in files, and masks them in its output. It
+//! can also let the command use API keys through a proxy, without ever holding them.
 #![forbid(unsafe_code)]
 
 pub mod bindings;
@@ -51,7 +51,7 @@ use crate::child::lines::LineFilter;
 use crate::run_log::Log;
 use crate::sandbox::Isolation;
 use bindings::{Binding, EnvFileBindings};
-use env_files::{EnvFiles, Plain};
+use env_files::{EnvFiles, PlainVariables};
 use files::Files;
 use guard::Guard;
 use lease::Leases;
@@ -148,14 +148,15 @@ struct SecretOptions {
 }
 
 impl Run {
-    /// Gives the command a network of its own if it uses keys through the proxy; whether it does.
+    /// Gives the command its own network namespace, unless `--no-hide` is set, so that no other program can use its
+    /// keys. Returns whether the command uses the proxy.
     pub fn keep_keys_to_itself(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
     }
 
-    /// Whether the command line names anything of a cluster.
-    fn is_given_anything(&self) -> bool {
+    /// Returns whether the command line names any secret, proxied API or lease.
+    fn needs_cluster(&self) -> bool {
         let SecretOptions {
             env,
             files,
@@ -173,65 +174,66 @@ impl Run {
 
 /// Runs the command with its secrets, and returns the exit code.
 pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
-    if !run.check && !run.is_given_anything() && run.given.env_file.is_empty() {
-        let told = "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
-        return Err(usage(told).next("symbolon run --help"));
+    if !run.check && !run.needs_cluster() && run.given.env_file.is_empty() {
+        let message = "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
+        return Err(usage(message).next("symbolon run --help"));
     }
-    let ended = run_with(run, None::<fn(Arc<Log>) -> Arc<dyn LineFilter>>, settings).await?;
-    if ended.starts_anew {
-        match restart::again()? {}
+    let outcome = run_with(run, None::<fn(Arc<Log>) -> Arc<dyn LineFilter>>, settings).await?;
+    if outcome.should_restart {
+        match restart::exec_self()? {}
     }
-    Ok(ended.code)
+    Ok(outcome.code)
 }
 
-/// Runs the command; something may stand between it and our standard input, and records in the run's log.
+/// Runs the command with an optional line filter on its standard input and output. The filter is built from the run's
+/// log, so that it can record tool calls there.
 pub async fn run_with(
     run: &Run,
-    between: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
+    line_filter: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<RunOutcome, Error> {
-    let at_end = |code| RunOutcome {
+    let final_outcome = |code| RunOutcome {
         code,
-        starts_anew: false,
+        should_restart: false,
     };
     if run.check {
-        return check::check(settings).await.map(at_end);
+        return check::check(settings).await.map(final_outcome);
     }
     let env_files = EnvFiles::read(run, settings)?;
-    if !run.is_given_anything() && !env_files.have_secrets() {
-        let (_, plain) = env_files.agreed(run, &BTreeMap::new())?;
-        return without_cluster(run, &plain, between, settings).await.map(at_end);
+    if !run.needs_cluster() && !env_files.have_secrets() {
+        let (_, plain) = env_files.confirm(run, &BTreeMap::new())?;
+        return run_without_cluster(run, &plain, line_filter, settings).await.map(final_outcome);
     }
-    let closer = &run.proxied.apis;
-    let proxied = !closer.is_empty() || env_files.have_apis();
-    let mut apart = apart(run, proxied || between.is_some(), settings)?;
-    let client = if proxied || run.restart.is_some() || between.is_some() || !run.given.leases.is_empty() {
+    let explicit = &run.proxied.apis;
+    let proxied = !explicit.is_empty() || env_files.have_apis();
+    let mut isolation = isolation_for(run, proxied || line_filter.is_some(), settings)?;
+    let client = if proxied || run.restart.is_some() || line_filter.is_some() || !run.given.leases.is_empty() {
         connect_for_long(settings).await?
     } else {
         run.waiting.connect(settings).await?
     };
-    // Before the first read, so that no change is lost.
+    // Start watching permissions before the first read, so that no change is missed.
     let rights = match proxied || !run.given.leases.is_empty() {
         true => Some(client.rights().await),
         false => None,
     };
-    let mut listed = BTreeMap::new();
+    let mut folder_secrets = BTreeMap::new();
     if run.waiting.wait.is_some() || !run.given.env_file.is_empty() {
-        listed = in_folders(run, &client).await?;
+        folder_secrets = list_folder_secrets(run, &client).await?;
     }
-    let (named, plain) = env_files.agreed(run, &listed)?;
-    wait_for_approvals(run, (&named, &listed), &client).await?;
+    let (file_bindings, plain) = env_files.confirm(run, &folder_secrets)?;
+    wait_for_approvals(run, (&file_bindings, &folder_secrets), &client).await?;
 
     let purpose = marked(&run.purpose, "run --proxy");
     let mut keys = Vec::new();
-    for (wanted, of_file) in closer
+    for (spec, is_from_file) in explicit
         .iter()
         .map(|api| (api, false))
-        .chain(named.apis.iter().map(|api| (api, true)))
+        .chain(file_bindings.apis.iter().map(|api| (api, true)))
     {
-        let api = wanted.found(&settings.apis)?;
-        if of_file && api.named_host {
-            hosts::agreed(&client, &api, settings).await?;
+        let api = spec.resolve_api(&settings.apis)?;
+        if is_from_file && api.has_explicit_host {
+            hosts::confirm(&client, &api, settings).await?;
         }
         let key = read(&client, &api.path, &purpose).await?;
         keys.push(run.proxied.bind(api, &key)?);
@@ -243,61 +245,61 @@ pub async fn run_with(
         .env_from
         .iter()
         .map(|folder| format!("{}/", folder.trim_end_matches('/')));
-    let one_by_one = named.variables.iter().chain(&run.given.env).chain(&run.given.files);
+    let single_bindings = file_bindings.variables.iter().chain(&run.given.env).chain(&run.given.files);
     let mut watched: Vec<String> = folders
-        .chain(one_by_one.map(|binding| binding.path.to_string()))
+        .chain(single_bindings.map(|binding| binding.path.to_string()))
         .collect();
     let watches = match run.restart {
-        Some(_) if between.is_some() => {
+        Some(_) if line_filter.is_some() => {
             return Err(usage("--restart would end the client's session with its server"));
         }
         Some(within) => Some(Watches::begin(&client, std::mem::take(&mut watched), within, &run.purpose).await?),
         None => None,
     };
-    if between.is_none() {
+    if line_filter.is_none() {
         watched.clear();
     }
-    // Only now that the watches run.
+    // List the folders only now that the watches are running.
     let variables = BTreeMap::from_iter(
-        in_folders(run, &client)
+        list_folder_secrets(run, &client)
             .await?
             .into_iter()
-            .filter(bindings::is_of_command),
+            .filter(bindings::may_set_from_folder),
     );
-    let mut of_folders: BTreeSet<String> = variables.keys().cloned().collect();
+    let mut folder_names: BTreeSet<String> = variables.keys().cloned().collect();
     // The command line overrides files, which override folders.
     let mut variables: BTreeMap<String, (Path, Option<String>)> =
         variables.into_iter().map(|(name, path)| (name, (path, None))).collect();
-    let closer = named.variables.into_iter().chain(run.given.env.iter().cloned());
-    variables.extend(closer.map(|Binding { name, path, part }| {
-        of_folders.remove(&name);
+    let explicit = file_bindings.variables.into_iter().chain(run.given.env.iter().cloned());
+    variables.extend(explicit.map(|Binding { name, path, part }| {
+        folder_names.remove(&name);
         (name, (path, part))
     }));
     if variables.len() + run.given.files.len() > RUN_VALUES_MAX {
         return Err(usage(format!("at most {RUN_VALUES_MAX} values")));
     }
-    // There the command finds placeholders.
+    // The command gets placeholders in these variables.
     variables.retain(|name, _| !guard.owns(name));
 
-    let is_of_folder = |name: &str| of_folders.contains(name) && !plain.referring.contains(name);
-    let is_asked = |name: &str| plain.referring.contains(name) || run.given.env.iter().any(|asked| asked.name == name);
+    let is_from_folder = |name: &str| folder_names.contains(name) && !plain.reference_names.contains(name);
+    let is_explicit = |name: &str| plain.reference_names.contains(name) || run.given.env.iter().any(|binding| binding.name == name);
     let mut values: Vec<(&str, &Path, SecretBytes)> = Vec::new();
-    // Each is read once: another version may have another login.
-    let mut in_parts: BTreeMap<&Path, SecretBytes> = BTreeMap::new();
+    // Read each secret once, because another version may have other credentials.
+    let mut split_secrets: BTreeMap<&Path, SecretBytes> = BTreeMap::new();
     for (name, (path, part)) in &variables {
-        let value = match (part, in_parts.remove(path)) {
+        let value = match (part, split_secrets.remove(path)) {
             (Some(part), whole) => {
                 let whole = match whole {
                     Some(whole) => whole,
                     None => read(&client, path, &run.purpose).await?,
                 };
                 let value = parts::part(path, whole.expose(), part)?;
-                in_parts.insert(path, whole);
+                split_secrets.insert(path, whole);
                 value
             }
             (None, _) => match read(&client, path, &run.purpose).await {
                 // Its latest version is hidden or has expired.
-                Err(error) if error.code == Code::NotFound && is_of_folder(name) => {
+                Err(error) if error.code == Code::NotFound && is_from_folder(name) => {
                     say(&format!("warning: the command does not get {name}: {}", error.message));
                     continue;
                 }
@@ -305,70 +307,70 @@ pub async fn run_with(
             },
         };
         let value = match guard.keep_out(path.as_str(), value) {
-            // The others of a folder are still of use.
-            Err(error) if !is_asked(name) => {
+            // The folder's other secrets are still useful.
+            Err(error) if !is_explicit(name) => {
                 say(&format!("warning: the command does not get {name}: {}", error.message));
                 continue;
             }
             value => value?,
         };
-        fits_a_variable(name, path, value.expose())?;
+        check_fits_variable(name, path, value.expose())?;
         values.push((name, path, value));
     }
-    files::remove_those_of_killed_runs();
+    files::remove_stale_directories();
     let mut files = Files::default();
-    let mut in_files = Vec::new();
+    let mut file_variables = Vec::new();
     for binding @ Binding { name, path, .. } in &run.given.files {
         let value = guard.keep_out(path.as_str(), binding.read(&client, &run.purpose).await?)?;
-        in_files.push((name, files.add(name, path, value.expose())?));
+        file_variables.push((name, files.add(name, path, value.expose())?));
         values.push((name, path, value));
     }
-    guard.check_words(&run.command)?;
+    guard.check_arguments(&run.command)?;
     let mut proxy = None;
     if proxied {
-        out_of_reach::tell_of_containers(&run.command);
+        out_of_reach::warn_about_containers(&run.command);
         // The command must not read this process's memory, which holds the login and the keys.
-        let kept = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-        kept.map_err(|error| local(format!("other programs could read this one's memory: {error}")))?;
+        let result = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+        result.map_err(|error| local(format!("other programs could read this one's memory: {error}")))?;
         let started = run
             .proxied
             .start(keys, &run.command, &guard, &mut files, settings)
             .await?;
-        if let Some(apart) = &mut apart {
-            apart.shown = files.system_certificates(&started)?;
-            apart.shown.extend(files.ssh_settings()?);
+        if let Some(isolation) = &mut isolation {
+            isolation.shown = files.system_certificates(&started)?;
+            isolation.shown.extend(files.ssh_settings()?);
         }
         if run.proxied.has_own_network() {
-            started.limit(apart.get_or_insert_default(), &run.proxied, &run.command, &mut files)?;
+            started.configure_isolation(isolation.get_or_insert_default(), &run.proxied, &run.command, &mut files)?;
         }
         proxy = Some(started);
     }
 
     let log = match &proxy {
         Some(proxy) => Some(Arc::clone(&proxy.log)),
-        None if between.is_some() => Some(Arc::new(Log::begin(&settings.user_file, &run.command, Vec::new())?)),
+        None if line_filter.is_some() => Some(Arc::new(Log::begin(&settings.user_file, &run.command, Vec::new())?)),
         None => None,
     };
-    let between = log.clone().and_then(|log| between.map(|between| between(log)));
-    // Last of all, so that nothing fails between their beginning and the command's.
+    let line_filter = log.clone().and_then(|log| line_filter.map(|line_filter| line_filter(log)));
+    // Acquire the leases last, so that nothing can fail before the command starts.
     let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose, &mut files).await?;
-    let (logins, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
+    let (lease_variables, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
     let masked = (!run.no_mask).then(|| masking::masked(&values, leases.passwords(), &guard));
-    let in_variables = values.len() - in_files.len();
-    let variables = values.into_iter().take(in_variables);
-    let command = child::run(&run.command, masked, apart.as_ref(), between, |command| {
-        without_tokens(command);
+    let variable_count = values.len() - file_variables.len();
+    let variables = values.into_iter().take(variable_count);
+    let command = child::run(&run.command, masked, isolation.as_ref(), line_filter, |command| {
+        remove_oidc_tokens(command);
         if let Some(proxy) = &proxy {
-            without_other_logins(command, &proxy.keys, &guard);
+            remove_other_credentials(command, &proxy.keys, &guard);
         }
         for (name, _, value) in variables {
             command.env(name, OsString::from_vec(value.expose().to_vec()));
         }
-        command.envs(in_files).envs(logins);
+        command.envs(file_variables).envs(lease_variables);
         if let Some(proxy) = &proxy {
             command.envs(proxy.variables.iter().map(|(name, value)| (name, value)));
         }
-        plain.give(command, &guard, apart.is_some());
+        plain.apply_to(command, &guard, isolation.is_some());
     });
     let proxied_keys = proxy
         .iter()
@@ -377,127 +379,127 @@ pub async fn run_with(
     let leased_roles = run.given.leases.iter().map(|lease| lease.role.path());
     let renewed_paths: Vec<String> = proxied_keys.chain(leased_roles).collect();
     let command = async {
-        let ended = tokio::select! {
-            ended = restart::follow(command, watches) => ended,
-            never = restart::tell(&client, watched) => match never {},
-            never = leases.keep(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
+        let outcome = tokio::select! {
+            outcome = restart::run_until_change(command, watches) => outcome,
+            never = restart::report_changes(&client, watched) => match never {},
+            never = leases.keep_renewed(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
             never = extension::request_in_time(&client, rights.as_ref(), &renewed_paths, &run.purpose) => match never {},
         };
         leases.end().await;
-        ended
+        outcome
     };
     let Some((proxy, rights)) = proxy.as_ref().zip(rights.as_ref()) else {
-        let ended = command.await?;
-        log.map_or(Ok(()), |log| log.end(ended.code))?;
-        return Ok(ended);
+        let outcome = command.await?;
+        log.map_or(Ok(()), |log| log.end(outcome.code))?;
+        return Ok(outcome);
     };
-    let ended = tokio::select! {
-        ended = command => ended?,
+    let outcome = tokio::select! {
+        outcome = command => outcome?,
         never = renew::renew((&client, rights), &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
     };
     // Shells give 126 and 127 to commands that do not start, and more to those that a signal ends.
-    if (1..126).contains(&ended.code) {
-        proxy.tell_if_unused(&run.proxied);
+    if (1..126).contains(&outcome.code) {
+        proxy.report_unused_apis(&run.proxied);
     }
-    out_of_reach::tell_of_processes_left(proxy);
-    proxy.log.end(ended.code)?;
-    Ok(ended)
+    out_of_reach::warn_about_leftover_processes(proxy);
+    proxy.log.end(outcome.code)?;
+    Ok(outcome)
 }
 
-/// The secrets of `--env-from`, by the names of their variables.
-async fn in_folders(run: &Run, client: &Client) -> Result<BTreeMap<String, Path>, Error> {
-    let mut all = BTreeMap::new();
+/// Lists the secrets of `--env-from`, keyed by the names of their variables.
+async fn list_folder_secrets(run: &Run, client: &Client) -> Result<BTreeMap<String, Path>, Error> {
+    let mut secrets = BTreeMap::new();
     for folder in &run.given.env_from {
-        all.extend(bindings::of_folder(client, folder).await?);
+        secrets.extend(bindings::of_folder(client, folder).await?);
     }
-    Ok(all)
+    Ok(secrets)
 }
 
-/// Asks for everything that the command needs at once, so that one approval covers it.
+/// Requests everything that the command needs together, so that one approval covers it, and waits for that approval.
 async fn wait_for_approvals(
     run: &Run,
-    (named, listed): (&EnvFileBindings, &BTreeMap<String, Path>),
+    (file_bindings, folder_secrets): (&EnvFileBindings, &BTreeMap<String, Path>),
     client: &Client,
 ) -> Result<(), Error> {
     if run.waiting.wait.is_none() {
         return Ok(());
     }
-    let values = named
+    let values = file_bindings
         .variables
         .iter()
         .chain(&run.given.env)
         .chain(&run.given.files)
-        .map(|one| &one.path);
-    let keys = named.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
-    let mut paths: BTreeSet<String> = values.chain(keys).chain(listed.values()).map(Path::to_string).collect();
+        .map(|binding| &binding.path);
+    let keys = file_bindings.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
+    let mut paths: BTreeSet<String> = values.chain(keys).chain(folder_secrets.values()).map(Path::to_string).collect();
     paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
 
     run.waiting
-        .for_reads(client, &Vec::from_iter(paths.iter().map(String::as_str)), &run.purpose)
+        .for_reads(client, &paths.iter().map(String::as_str).collect::<Vec<_>>(), &run.purpose)
         .await
 }
 
-/// Runs a command that needs no key, so that a cluster need not run either.
-async fn without_cluster(
+/// Runs a command that needs no secrets, without connecting to a cluster.
+async fn run_without_cluster(
     run: &Run,
-    plain: &Plain,
-    between: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
+    plain: &PlainVariables,
+    line_filter: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let log = between
+    let log = line_filter
         .as_ref()
         .map(|_| Log::begin(&settings.user_file, &run.command, Vec::new()).map(Arc::new))
         .transpose()?;
-    let between = between.zip(log.clone()).map(|(between, log)| between(log));
-    let apart = apart(run, between.is_some(), settings)?;
+    let line_filter = line_filter.zip(log.clone()).map(|(line_filter, log)| line_filter(log));
+    let isolation = isolation_for(run, line_filter.is_some(), settings)?;
     let prepare = |command: &mut Command| {
-        without_tokens(command);
-        plain.give(command, &Guard::new(&[]), apart.is_some());
+        remove_oidc_tokens(command);
+        plain.apply_to(command, &Guard::new(&[]), isolation.is_some());
     };
-    let code = child::run(&run.command, None, apart.as_ref(), between, prepare).await?;
+    let code = child::run(&run.command, None, isolation.as_ref(), line_filter, prepare).await?;
     log.map_or(Ok(()), |log| log.end(code))?;
     Ok(code)
 }
 
-/// How the command is isolated. With a proxy, it must not reach this program's login, nor may an MCP server: it could open
-/// its own tools.
-fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Isolation>, Error> {
+/// Returns how to isolate the command, if at all. A proxied command must not reach this program's credentials. Neither
+/// may an MCP server, because it could enable its own tools.
+fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Option<Isolation>, Error> {
     // Any command could try to guess an approver's passphrase.
-    let own = settings
+    let private_files = settings
         .private
         .iter()
-        .filter(|path| !run.no_hide && (is_hidden || symbolon_cli_common::passphrase::guards(path)));
-    let beside = std::fs::read_dir(".")
+        .filter(|path| !run.no_hide && (must_hide || symbolon_cli_common::passphrase::guards(path)));
+    let local_identities = std::fs::read_dir(".")
         .into_iter()
         .flatten()
         .filter_map(|entry| Some(entry.ok()?.path()));
-    let beside = Vec::from_iter(beside.filter(|path| {
+    let local_identities = Vec::from_iter(local_identities.filter(|path| {
         !run.no_hide && path.extension() == Some("identity".as_ref()) && symbolon_cli_common::passphrase::guards(path)
     }));
-    let mut own = own.chain(&beside).peekable();
-    if let Some(file) = own
+    let mut private_files = private_files.chain(&local_identities).peekable();
+    if let Some(file) = private_files
         .peek()
-        .filter(|_| !is_hidden && run.hide.is_empty() && !Isolation::is_possible())
+        .filter(|_| !must_hide && run.hide.is_empty() && !Isolation::is_possible())
     {
         say(&format!(
-            "warning: this system cannot hide {} from the command; only its passphrase guards it",
+            "warning: this system cannot hide {} from the command; only its passphrase protects it",
             file.display()
         ));
         return Ok(None);
     }
     let absolute =
         |path: &PathBuf| std::path::absolute(path).map_err(|error| symbolon_cli_common::failure::file(path, &error));
-    let hidden = own.chain(&run.hide).map(absolute).collect::<Result<Vec<_>, _>>()?;
+    let hidden = private_files.chain(&run.hide).map(absolute).collect::<Result<Vec<_>, _>>()?;
     if let Some(missing) = run.hide.iter().find(|path| !path.exists()) {
         return Err(usage(format!("--hide: {} does not exist", missing.display())).next("check its spelling"));
     }
-    let here = std::env::current_dir().map_err(|error| local(format!("the current folder: {error}")))?;
-    match hidden.iter().find(|path| here.starts_with(path)) {
+    let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
+    match hidden.iter().find(|path| current_dir.starts_with(path)) {
         Some(path) => Err(usage(format!(
             "{} is hidden from the command, which would start in it",
             path.display()
         ))
-        .next("start it in another folder")),
+        .next("start it in another directory")),
         None => Ok((!hidden.is_empty()).then_some(Isolation {
             hidden,
             ..Isolation::default()
@@ -505,8 +507,8 @@ fn apart(run: &Run, is_hidden: bool, settings: &Settings) -> Result<Option<Isola
     }
 }
 
-/// Removes the platform's tokens, and what fetches them: with these, the command could log in as this job.
-fn without_tokens(command: &mut Command) {
+/// Removes the variables that hold or fetch OIDC tokens, with which the command could log in as this job.
+fn remove_oidc_tokens(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(symbolon_client::tokens::is_variable) {
             command.env_remove(name);
@@ -514,8 +516,8 @@ fn without_tokens(command: &mut Command) {
     }
 }
 
-/// Removes variables that tell where this program's login is, hold a key, or lead clients to other keys of the user.
-fn without_other_logins(command: &mut Command, keys: &[Key], guard: &Guard) {
+/// Removes variables that locate this program's credentials, hold a key, or point clients to the user's other keys.
+fn remove_other_credentials(command: &mut Command, keys: &[Key], guard: &Guard) {
     for (name, value) in guard.inherited() {
         match value {
             Some(value) => command.env(name, value),
@@ -539,20 +541,20 @@ async fn read(client: &Client, path: &Path, purpose: &str) -> Result<SecretBytes
     Ok(opened.value)
 }
 
-/// Refuses values that a variable cannot hold: the operating system's error would say less.
-fn fits_a_variable(name: &str, path: &Path, value: &[u8]) -> Result<(), Error> {
-    let next = format!("--file {name}={path}   (the variable names a file with the value)");
+/// Rejects a value that an environment variable cannot hold, with a clearer error than the operating system's.
+fn check_fits_variable(name: &str, path: &Path, value: &[u8]) -> Result<(), Error> {
+    let hint = format!("--file {name}={path}   (the variable names a file with the value)");
     if value.contains(&0) {
-        return Err(local(format!("{path} holds a zero byte, which no variable can")).next(next));
+        return Err(local(format!("{path} contains a zero byte, which a variable cannot hold")).next(hint));
     }
     // The equals sign and the final zero byte count, too.
-    let most = VARIABLE_BYTES_MAX.saturating_sub(name.len() + 2);
-    if value.len() > most {
-        let what = format!(
-            "{path} has {} bytes; a variable {name} holds at most {most}",
+    let max_bytes = VARIABLE_BYTES_MAX.saturating_sub(name.len() + 2);
+    if value.len() > max_bytes {
+        let message = format!(
+            "{path} has {} bytes; a variable {name} holds at most {max_bytes}",
             value.len()
         );
-        return Err(local(what).next(next));
+        return Err(local(message).next(hint));
     }
     Ok(())
 }
@@ -564,14 +566,14 @@ mod tests {
     #[test]
     fn a_value_that_no_variable_can_hold_is_refused_with_its_path() {
         let path = Path::parse("prod/large").unwrap();
-        let most = 128 * 1024 - "KEY".len() - 2;
-        fits_a_variable("KEY", &path, &vec![b'x'; most]).unwrap();
-        let error = fits_a_variable("KEY", &path, &vec![b'x'; most + 1]).unwrap_err();
+        let max_bytes = 128 * 1024 - "KEY".len() - 2;
+        check_fits_variable("KEY", &path, &vec![b'x'; max_bytes]).unwrap();
+        let error = check_fits_variable("KEY", &path, &vec![b'x'; max_bytes + 1]).unwrap_err();
         assert!(
             error.message.contains("prod/large") && error.message.contains("131067"),
             "{error}"
         );
-        assert!(fits_a_variable("KEY", &path, b"a\0b").is_err());
+        assert!(check_fits_variable("KEY", &path, b"a\0b").is_err());
     }
 
     #[test]
@@ -580,7 +582,7 @@ mod tests {
             let value = OsString::from_vec(vec![b'x'; bytes]);
             std::process::Command::new("true").env("KEY", value).status().is_ok()
         };
-        let most = VARIABLE_BYTES_MAX - "KEY".len() - 2;
-        assert!(starts(most) && !starts(most + 1));
+        let max_bytes = VARIABLE_BYTES_MAX - "KEY".len() - 2;
+        assert!(starts(max_bytes) && !starts(max_bytes + 1));
     }
 }

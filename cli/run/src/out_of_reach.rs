@@ -1,4 +1,4 @@
-//! Processes that the proxy cannot serve: those that outlive their command, and containers.
+//! Warns about processes that the proxy cannot serve: containers, and processes that outlive their command.
 
 use std::ffi::OsString;
 use std::fs;
@@ -7,15 +7,15 @@ use std::path::Path;
 use symbolon_cli_common::output::{counted, say};
 use symbolon_proxy::clients::MARK;
 
-use super::proxy::Proxying;
+use super::proxy::RunningProxy;
 
-/// Tells the user what a container needs to reach the proxy.
-pub(super) fn tell_of_containers(words: &[OsString]) {
-    let program = words.first().and_then(|word| Path::new(word).file_name()?.to_str());
-    let runs = words
+/// Prints what a container needs to reach the proxy, if the command starts one.
+pub(super) fn warn_about_containers(command_line: &[OsString]) {
+    let program = command_line.first().and_then(|arg| Path::new(arg).file_name()?.to_str());
+    let starts_container = command_line
         .iter()
-        .any(|word| word == "run" || word == "up" || word == "compose");
-    if runs && matches!(program, Some("docker" | "podman" | "nerdctl" | "docker-compose")) {
+        .any(|arg| arg == "run" || arg == "up" || arg == "compose");
+    if starts_container && matches!(program, Some("docker" | "podman" | "nerdctl" | "docker-compose")) {
         say(
             "note: a container reaches this proxy only on the network of this machine, and needs its certificates: \
              docs/proxy.md, Containers",
@@ -23,8 +23,8 @@ pub(super) fn tell_of_containers(words: &[OsString]) {
     }
 }
 
-/// Tells the user which processes of the command still run: the proxy ends with the command, so they cannot use it.
-pub(super) fn tell_of_processes_left(proxy: &Proxying) {
+/// Warns if processes of the command still run. The proxy stops when the command exits, so they cannot use it.
+pub(super) fn warn_about_leftover_processes(proxy: &RunningProxy) {
     let mark = format!("{MARK}={} ", proxy.server.address());
     let this_program = fs::read_link("/proc/self/exe").ok();
     let is_ours = |process: &Path| {
@@ -35,10 +35,10 @@ pub(super) fn tell_of_processes_left(proxy: &Proxying) {
         let environment = fs::read(process.join("environ")).unwrap_or_default();
         environment
             .split(|byte| *byte == 0)
-            .any(|one| one.starts_with(mark.as_bytes()))
+            .any(|variable| variable.starts_with(mark.as_bytes()))
     };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ours: Vec<String> = processes
+    let leftovers: Vec<String> = processes
         .map(|entry| entry.path())
         .filter(|process| is_ours(process))
         .filter_map(|process| {
@@ -50,10 +50,10 @@ pub(super) fn tell_of_processes_left(proxy: &Proxying) {
             ))
         })
         .collect();
-    let Some(first) = ours.first() else { return };
+    let Some(first) = leftovers.first() else { return };
     say(&format!(
         "warning: the command has ended, and left {} in the background, such as {first}, without its keys and without \
          the proxy for other hosts. Keep such a program in the foreground, and put symbolon run itself into the background",
-        counted(ours.len(), "process", "processes"),
+        counted(leftovers.len(), "process", "processes"),
     ));
 }

@@ -1,4 +1,5 @@
-//! A part of a secret for one variable: programs read user and password apart, and a login that rotates is one secret.
+//! Extracts one part of a secret for a variable. Programs read user and password separately, but rotated credentials
+//! are stored as one secret.
 
 use serde_json::Value;
 use symbolon_accounts::address::Kind;
@@ -10,27 +11,27 @@ use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;
 
-/// How names of the parts of an address end.
-const ENDS: [(&str, &[&str]); 3] = [
+/// The name suffixes that identify each part of a database address.
+const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
     ("host", &["host", "hostname", "server"]),
     ("port", &["port"]),
     ("database", &["database", "dbname", "db"]),
 ];
 
-/// The part of a value with this name: a member of JSON, a variable of its lines, or a part of the login or address in it.
+/// Returns the named part of a value: a JSON member, a `.env` variable, or a part of the credentials or URL in it.
 pub(super) fn part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(value).unwrap_or_default();
     let pairs = pairs(text);
-    let exact = pairs.iter().find(|(known, _)| known == name);
+    let exact = pairs.iter().find(|(key, _)| key == name);
     let found = exact
         .map(|(_, value)| value.clone())
-        .or_else(|| inner(text, name))
-        .or_else(|| of_login(text, name))
-        .or_else(|| of_url(text, name))
-        .or_else(|| alike(&pairs, name));
+        .or_else(|| nested_member(text, name))
+        .or_else(|| credentials_part(text, name))
+        .or_else(|| url_part(text, name))
+        .or_else(|| find_by_suffix(&pairs, name));
     let found = found.ok_or_else(|| {
         let names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
-        let known = match names.is_empty() {
+        let choices = match names.is_empty() {
             true => "username, password, host, port or database of its login".to_owned(),
             false => names.join(", "),
         };
@@ -38,16 +39,16 @@ pub(super) fn part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes,
             "{path} has no part {}",
             symbolon_cli_common::output::printable(name)
         ))
-        .next(format!("name one of: {known}"))
+        .next(format!("name one of: {choices}"))
     })?;
     Ok(SecretBytes::copy_from(found.as_bytes()))
 }
 
-/// Names with their values: members of JSON, lines as in `.env` files, or a connection string.
+/// Parses names and values from a JSON object, from lines as in `.env` files, or from a connection string.
 fn pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
     if let Ok(members) = serde_json::from_str::<serde_json::Map<String, Value>>(text) {
-        let written = |(name, value): (String, Value)| Some((name, written(value)?));
-        return members.into_iter().filter_map(written).collect();
+        let json_to_text = |(name, value): (String, Value)| Some((name, json_to_text(value)?));
+        return members.into_iter().filter_map(json_to_text).collect();
     }
     let text = text.trim();
     let is_name = |name: &str| {
@@ -56,17 +57,17 @@ fn pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"_. ".contains(&byte))
     };
-    let between = match text.contains(';') {
+    let separator = match text.contains(';') {
         _ if text.contains('\n') || text.matches('=').count() < 2 => None,
         true => Some(';'),
         false => Some(' '),
     };
-    match between {
+    match separator {
         // Such as `host=db user=shop`.
-        Some(sign) => {
-            let each = text.split(sign).filter_map(|pair| pair.trim().split_once('='));
-            let each = each.filter(|(name, _)| is_name(name));
-            each.map(|(name, value)| {
+        Some(delimiter) => {
+            let fields = text.split(delimiter).filter_map(|pair| pair.trim().split_once('='));
+            let fields = fields.filter(|(name, _)| is_name(name));
+            fields.map(|(name, value)| {
                 (
                     name.to_owned(),
                     Zeroizing::new(value.trim_matches(['\'', '"']).to_owned()),
@@ -77,12 +78,12 @@ fn pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
         None => dotenv::parse(text)
             .unwrap_or_default()
             .into_iter()
-            .map(|one| (one.name, one.value))
+            .map(|variable| (variable.name, variable.value))
             .collect(),
     }
 }
 
-fn written(value: Value) -> Option<Zeroizing<String>> {
+fn json_to_text(value: Value) -> Option<Zeroizing<String>> {
     match value {
         Value::Null => None,
         Value::String(text) => Some(Zeroizing::new(text)),
@@ -90,13 +91,13 @@ fn written(value: Value) -> Option<Zeroizing<String>> {
     }
 }
 
-/// A member within others: `db.password`.
-fn inner(text: &str, name: &str) -> Option<Zeroizing<String>> {
+/// Returns a nested JSON member, such as `db.password`.
+fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
     let whole: Value = serde_json::from_str(text).ok()?;
-    written(name.split('.').try_fold(&whole, |inner, step| inner.get(step))?.clone())
+    json_to_text(name.split('.').try_fold(&whole, |inner, step| inner.get(step))?.clone())
 }
 
-fn of_login(text: &str, name: &str) -> Option<Zeroizing<String>> {
+fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     let login = [Kind::Postgres, Kind::Mysql, Kind::Redis]
         .into_iter()
         .find_map(|kind| Login::find(text, kind).ok())?;
@@ -107,33 +108,33 @@ fn of_login(text: &str, name: &str) -> Option<Zeroizing<String>> {
     }
 }
 
-/// A part of the first address in the value.
-fn of_url(text: &str, name: &str) -> Option<Zeroizing<String>> {
+/// Returns a part of the first URL in the value.
+fn url_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     let colon = text.find("://")?;
     let before = text.get(..colon)?;
     let start = before.rfind(|letter: char| !letter.is_ascii_alphanumeric() && !"+-.".contains(letter));
     let rest = text.get(start.map_or(0, |at| at + 1)..)?;
     let url = Url::parse(rest.split([' ', '\t', '\r', '\n', '"', '\'']).next()?).ok()?;
-    let found = match name {
+    let part = match name {
         "host" => url.host_str()?.to_owned(),
         "port" => url.port()?.to_string(),
         "database" => url.path().trim_start_matches('/').to_owned(),
         _ => return None,
     };
-    (!found.is_empty()).then(|| Zeroizing::new(found))
+    (!part.is_empty()).then(|| Zeroizing::new(part))
 }
 
-/// The only value whose name ends as the part's names do, such as `PGHOST` for `host`.
-fn alike(pairs: &[(String, Zeroizing<String>)], name: &str) -> Option<Zeroizing<String>> {
-    let (_, ends) = ENDS.iter().find(|(part, _)| *part == name)?;
-    let is_it = |known: &&(String, Zeroizing<String>)| {
-        let known = known.0.to_ascii_lowercase();
-        ends.iter().any(|end| known.ends_with(end))
+/// Returns the only value whose name has one of the part's suffixes, such as `PGHOST` for `host`.
+fn find_by_suffix(pairs: &[(String, Zeroizing<String>)], name: &str) -> Option<Zeroizing<String>> {
+    let (_, suffixes) = NAME_SUFFIXES.iter().find(|(part, _)| *part == name)?;
+    let has_suffix = |pair: &&(String, Zeroizing<String>)| {
+        let pair = pair.0.to_ascii_lowercase();
+        suffixes.iter().any(|suffix| pair.ends_with(suffix))
     };
-    let mut found = pairs.iter().filter(is_it);
-    found
+    let mut candidates = pairs.iter().filter(has_suffix);
+    candidates
         .next()
-        .filter(|_| found.next().is_none())
+        .filter(|_| candidates.next().is_none())
         .map(|(_, value)| value.clone())
 }
 

@@ -1,4 +1,4 @@
-//! `run --proxy`: the command uses keys that it never has.
+//! `run --proxy`: lets the command use API keys without ever holding them.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -32,10 +32,10 @@ use crate::guard::Guard;
 use crate::run_log as runs;
 use crate::run_log::Log;
 
-/// `API=path/of/secret`, or `NAME=path/of/secret@host`.
+/// An argument of `--proxy`, written as `API=path/of/secret` or `NAME=path/of/secret@host`.
 #[derive(Debug, Clone)]
 pub(super) struct ProxySpec {
-    wanted: ApiSpec,
+    api_spec: ApiSpec,
     pub(super) path: Path,
 }
 
@@ -43,31 +43,31 @@ impl FromStr for ProxySpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wanted: ApiSpec = text.parse().map_err(|bad: BadService| bad.to_string())?;
-        let path = Path::parse(&wanted.path).map_err(|bad| bad.to_string())?;
-        Ok(Self { wanted, path })
+        let api_spec: ApiSpec = text.parse().map_err(|error: BadService| error.to_string())?;
+        let path = Path::parse(&api_spec.path).map_err(|error| error.to_string())?;
+        Ok(Self { api_spec, path })
     }
 }
 
 impl ProxySpec {
     pub(super) fn name(&self) -> &str {
-        &self.wanted.name
+        &self.api_spec.name
     }
 
-    /// The API that it means.
-    pub(super) fn found(&self, apis: &Apis) -> Result<Api, Error> {
-        let service = apis.find(&self.wanted).map_err(|bad| {
+    /// Looks up the API that this argument names.
+    pub(super) fn resolve_api(&self, apis: &Apis) -> Result<Api, Error> {
+        let service = apis.find(&self.api_spec).map_err(|error| {
             let next = format!(
                 "describe it once in the configuration file, under [apis.{}]: docs/proxy.md",
                 self.name()
             );
-            usage(bad.to_string()).next(next)
+            usage(error.to_string()).next(next)
         })?;
         Ok(Api {
             service,
             path: self.path.clone(),
-            named_host: self.wanted.site.is_some(),
-            is_own: apis.is_own(self.name()),
+            has_explicit_host: self.api_spec.site.is_some(),
+            is_user_defined: apis.is_own(self.name()),
         })
     }
 }
@@ -77,25 +77,25 @@ impl ProxySpec {
 pub(super) struct Api {
     pub(super) service: Service,
     pub(super) path: Path,
-    /// Whether its host was named beside it.
-    pub(super) named_host: bool,
+    /// Whether the argument named the API's host, after `@`.
+    pub(super) has_explicit_host: bool,
     /// Whether the user has described it in a configuration file.
-    is_own: bool,
+    is_user_defined: bool,
 }
 
-/// `API=VALUE`.
+/// An option that applies to one API, written as `API=VALUE`.
 #[derive(Debug, Clone)]
-struct Of<T> {
+struct PerApi<T> {
     api: String,
     value: T,
 }
 
-impl<T: FromStr<Err: ToString>> FromStr for Of<T> {
+impl<T: FromStr<Err: ToString>> FromStr for PerApi<T> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (api, value) = text.split_once('=').ok_or("write the API's name and '=' before it")?;
-        let value = value.parse().map_err(|bad: T::Err| bad.to_string())?;
+        let value = value.parse().map_err(|error: T::Err| error.to_string())?;
         Ok(Self {
             api: api.to_owned(),
             value,
@@ -112,9 +112,9 @@ fn port(text: &str) -> Result<u16, &'static str> {
 
 /// A number of requests.
 #[derive(Debug, Clone, Copy)]
-struct Count(u64);
+struct RequestLimit(u64);
 
-impl FromStr for Count {
+impl FromStr for RequestLimit {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -124,9 +124,9 @@ impl FromStr for Count {
 
 /// A number of bytes, such as 500M.
 #[derive(Debug, Clone, Copy)]
-struct Bytes(u64);
+struct ByteLimit(u64);
 
-impl FromStr for Bytes {
+impl FromStr for ByteLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -143,19 +143,19 @@ impl FromStr for Bytes {
     }
 }
 
-/// `HOST=ADDRESS:PORT`.
+/// An argument of `--resolve`, written as `HOST=ADDRESS:PORT`.
 #[derive(Debug, Clone)]
-struct Placed(Host, SocketAddr);
+struct HostOverride(Host, SocketAddr);
 
-impl FromStr for Placed {
+impl FromStr for HostOverride {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = "write HOST=ADDRESS:PORT, such as api.example.com=10.0.0.7:8443";
-        let (host, address) = text.split_once('=').ok_or(wrong)?;
+        let hint = "write HOST=ADDRESS:PORT, such as api.example.com=10.0.0.7:8443";
+        let (host, address) = text.split_once('=').ok_or(hint)?;
         Ok(Self(
-            host.parse().map_err(|_| wrong)?,
-            address.parse().map_err(|_| wrong)?,
+            host.parse().map_err(|_| hint)?,
+            address.parse().map_err(|_| hint)?,
         ))
     }
 }
@@ -171,19 +171,19 @@ pub(super) struct Options {
     pub(super) apis: Vec<ProxySpec>,
     /// Allow only matching requests, such as github='GET /repos/**' (repeatable)
     #[arg(long, value_name = "API=RULE")]
-    allow: Vec<Of<Allowed>>,
+    allow: Vec<PerApi<Allowed>>,
     /// Block an API after this many requests
     #[arg(long, value_name = "API=COUNT")]
-    requests: Vec<Of<Count>>,
+    requests: Vec<PerApi<RequestLimit>>,
     /// Block an API after this many bytes in both directions, such as openai=50M
     #[arg(long, value_name = "API=BYTES")]
-    bytes: Vec<Of<Bytes>>,
+    bytes: Vec<PerApi<ByteLimit>>,
     /// Allow a local or private host; with --lock, allow any other host, such as '*.example.com' (repeatable)
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(super) reach: Vec<Reach>,
     /// Connect to this address for a host, instead of resolving its name
     #[arg(long, value_name = "HOST=ADDRESS:PORT")]
-    resolve: Vec<Placed>,
+    resolve: Vec<HostOverride>,
     /// Run the command in its own network namespace, so that all its connections go through the proxy and no other
     /// program can use its keys
     #[arg(long, requires = "apis", conflicts_with = "no_hide")]
@@ -206,18 +206,19 @@ pub(super) struct Options {
     pub(super) offline: Duration,
 }
 
-/// A key in use.
+/// An API key that the proxy holds for the command.
 pub(super) struct Key {
     pub(super) path: Path,
     /// Whether the user named its hosts, which may then be in a private network.
-    named_hosts: bool,
+    has_user_hosts: bool,
     pub(super) bound: Arc<Bound>,
 }
 
-/// The proxy's own threads, one for each processor. They end without waiting, as async code must not wait for them.
-pub(super) struct Threads(Option<Runtime>);
+/// The proxy's own runtime, with one thread for each processor. Dropping it does not wait for the threads, because
+/// async code must not block.
+pub(super) struct ProxyRuntime(Option<Runtime>);
 
-impl Threads {
+impl ProxyRuntime {
     fn start() -> Result<Self, Error> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.thread_name("proxy").enable_all().build();
@@ -234,7 +235,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ProxyRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -242,27 +243,27 @@ impl Drop for Threads {
     }
 }
 
-/// The proxy, for as long as the command runs.
-pub(super) struct Proxying {
-    /// Listens until it is dropped.
+/// The proxy and its state while the command runs.
+pub(super) struct RunningProxy {
+    /// The server, which listens until it is dropped.
     pub(super) server: Arc<Proxy>,
-    pub(super) threads: Threads,
+    pub(super) threads: ProxyRuntime,
     pub(super) keys: Vec<Key>,
     pub(super) log: Arc<Log>,
     /// Variables for the command's environment.
     pub(super) variables: Vec<(String, OsString)>,
 }
 
-impl Proxying {
-    /// Tells a user whose command failed what may be missing: APIs that it has not called through the proxy, and servers that
-    /// `--lock` closes without a word.
-    pub(super) fn tell_if_unused(&self, options: &Options) {
+impl RunningProxy {
+    /// Prints hints after the command has failed: the APIs that it did not call through the proxy, and local servers
+    /// that `--lock` blocks silently.
+    pub(super) fn report_unused_apis(&self, options: &Options) {
         let unused = self.keys.iter().map(|key| &key.bound.service);
         let unused = unused.filter(|service| !self.log.has_used(&service.name));
-        let is_here = |site: &Site| site.host.parse().is_ok_and(|reach: Reach| reach.is_loopback());
-        let (here, elsewhere): (Vec<&Service>, Vec<&Service>) =
-            unused.partition(|service| service.sites.iter().any(is_here));
-        for service in &here {
+        let is_local = |site: &Site| site.host.parse().is_ok_and(|reach: Reach| reach.is_loopback());
+        let (local_apis, remote_apis): (Vec<&Service>, Vec<&Service>) =
+            unused.partition(|service| service.sites.iter().any(is_local));
+        for service in &local_apis {
             let variable = service.name.to_ascii_uppercase().replace('-', "_");
             say(&format!(
                 "note: the command has not called {} through symbolon's proxy. Let it call $SYMBOLON_URL_{variable}",
@@ -270,13 +271,13 @@ impl Proxying {
             ));
         }
         if options.has_own_network() {
-            if options.lock && here.is_empty() && !options.reach.iter().any(Reach::is_loopback) {
+            if options.lock && local_apis.is_empty() && !options.reach.iter().any(Reach::is_loopback) {
                 say(
                     "note: with --lock the command reaches no server of this machine. If it needs one: --reach localhost:PORT",
                 );
             }
-        } else if !elsewhere.is_empty() {
-            let names: Vec<&str> = elsewhere.iter().map(|service| service.name.as_str()).collect();
+        } else if !remote_apis.is_empty() {
+            let names: Vec<&str> = remote_apis.iter().map(|service| service.name.as_str()).collect();
             say(&format!(
                 "note: no request to {} came through symbolon's proxy. If the command sent one, its client ignores \
                  HTTPS_PROXY: run it with --lock, which catches every connection",
@@ -287,7 +288,7 @@ impl Proxying {
 }
 
 impl Options {
-    /// Whether every connection of the command leads to the proxy.
+    /// Returns whether the command gets its own network, in which every connection leads to the proxy.
     pub(super) fn has_own_network(&self) -> bool {
         self.lock || self.own_network
     }
@@ -296,51 +297,51 @@ impl Options {
     pub(super) async fn start(
         &self,
         keys: Vec<Key>,
-        words: &[OsString],
+        command_line: &[OsString],
         guard: &Guard,
         files: &mut Files,
         settings: &Settings,
-    ) -> Result<Proxying, Error> {
+    ) -> Result<RunningProxy, Error> {
         self.check(&keys)?;
-        let of_log = |key: &Key| runs::Api {
+        let to_log_entry = |key: &Key| runs::Api {
             name: key.bound.service.name.clone(),
             path: key.path.to_string(),
         };
-        let apis = keys.iter().map(of_log).collect();
-        let log = Arc::new(Log::begin(&settings.user_file, words, apis)?);
+        let apis = keys.iter().map(to_log_entry).collect();
+        let log = Arc::new(Log::begin(&settings.user_file, command_line, apis)?);
 
         let variable = |name: &str| std::env::var_os(name);
         let roots = Roots::of_this_machine(variable).map_err(|error| local(error.to_string()))?;
-        let named = keys.iter().filter(|key| key.named_hosts);
-        let named = named.flat_map(|key| &key.bound.service.sites).filter_map(|site| {
+        let user_hosts = keys.iter().filter(|key| key.has_user_hosts);
+        let user_hosts = user_hosts.flat_map(|key| &key.bound.service.sites).filter_map(|site| {
             let host = site.host.parse().ok()?;
             Some(Reach::only(&Target { host, port: site.port }))
         });
         let upstream = Upstream {
-            opened: self.reach.iter().cloned().chain(named).collect(),
+            opened: self.reach.iter().cloned().chain(user_hosts).collect(),
             closed: self.lock,
             loopback: !self.has_own_network(),
             placed: self
                 .resolve
                 .iter()
-                .map(|Placed(host, address)| (host.clone(), *address))
+                .map(|HostOverride(host, address)| (host.clone(), *address))
                 .collect(),
             ..Upstream::of_this_machine(roots.store())
         };
 
-        let threads = Threads::start()?;
+        let threads = ProxyRuntime::start()?;
         let bound = keys.iter().map(|key| Arc::clone(&key.bound)).collect();
         let journal: Arc<dyn Journal> = Arc::clone(&log) as _;
-        let failed = |error: &dyn std::fmt::Display| local(format!("the proxy does not start: {error}"));
+        let start_error = |error: &dyn std::fmt::Display| local(format!("the proxy does not start: {error}"));
         let started = threads.spawn(Proxy::start(bound, upstream, journal));
-        let started = started.ok_or_else(|| failed(&"its threads have ended"))?;
+        let started = started.ok_or_else(|| start_error(&"its runtime has stopped"))?;
         let server = while_waiting("starting the proxy", started)
             .await
-            .map_err(|error| failed(&error))?
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| start_error(&error))?
+            .map_err(|error| start_error(&error))?;
 
         let files = files.for_clients(&roots, &server, guard)?;
-        Ok(Proxying {
+        Ok(RunningProxy {
             variables: variables(&server, &files, |name| guard.variable(name)),
             server: Arc::new(server),
             threads,
@@ -355,40 +356,40 @@ impl Options {
         let allowed = self
             .allow
             .iter()
-            .filter(|of| of.api == *name)
-            .map(|of| of.value.clone())
+            .filter(|option_value| option_value.api == *name)
+            .map(|option_value| option_value.value.clone())
             .collect();
-        let bytes = self.bytes.iter().rev().find(|of| of.api == *name).map(|of| of.value.0);
+        let bytes = self.bytes.iter().rev().find(|option_value| option_value.api == *name).map(|option_value| option_value.value.0);
         let requests = self
             .requests
             .iter()
             .rev()
-            .find(|of| of.api == *name)
-            .map(|of| of.value.0);
+            .find(|option_value| option_value.api == *name)
+            .map(|option_value| option_value.value.0);
         let rules = Rules::new(allowed, requests, bytes);
         let bound = Bound::new(api.service, key, rules);
-        let bound = bound.map_err(|bad| local(format!("{} cannot be sent as a key: {bad}", api.path)))?;
+        let bound = bound.map_err(|error| local(format!("{} cannot be sent as a key: {error}", api.path)))?;
         Ok(Key {
             path: api.path,
-            named_hosts: api.named_host || api.is_own,
+            has_user_hosts: api.has_explicit_host || api.is_user_defined,
             bound: Arc::new(bound),
         })
     }
 
-    /// Refuses an option for an API or host that is not used: it is a typing error.
+    /// Rejects an option that names an unused API or host, because that is a typo.
     fn check(&self, keys: &[Key]) -> Result<(), Error> {
         let apis = || keys.iter().map(|key| &key.bound.service);
-        let named = self.allow.iter().map(|of| ("--allow", &of.api));
-        let named = named.chain(self.requests.iter().map(|of| ("--requests", &of.api)));
-        let mut named = named.chain(self.bytes.iter().map(|of| ("--bytes", &of.api)));
-        if let Some((option, name)) = named.find(|(_, name)| apis().all(|api| api.name != **name)) {
+        let options = self.allow.iter().map(|option_value| ("--allow", &option_value.api));
+        let options = options.chain(self.requests.iter().map(|option_value| ("--requests", &option_value.api)));
+        let mut options = options.chain(self.bytes.iter().map(|option_value| ("--bytes", &option_value.api)));
+        if let Some((option, name)) = options.find(|(_, name)| apis().all(|api| api.name != **name)) {
             let names: Vec<&str> = apis().map(|api| api.name.as_str()).collect();
             return Err(
                 usage(format!("{option} names {name}, but the command has no key for it"))
                     .next(format!("name one of these: {}", names.join(", "))),
             );
         }
-        for Placed(host, _) in &self.resolve {
+        for HostOverride(host, _) in &self.resolve {
             let opened = self.reach.iter().any(|reach| reach.is_at(host));
             if !opened && !apis().flat_map(|api| &api.sites).any(|site| host.is_in(&site.host)) {
                 let text = format!("--resolve names {}, which no --proxy or --reach uses", host.as_str());
@@ -405,7 +406,7 @@ mod tests {
     use crate::RunArguments;
     use clap::Parser;
 
-    /// The error for these options, with keys for OpenAI and for acme.example; `None` if they are valid.
+    /// Returns the error for these options, with keys for OpenAI and acme.example, or `None` if they are valid.
     fn refusal(options: &[&str]) -> Option<String> {
         let words = [
             "symbolon run",
@@ -417,12 +418,12 @@ mod tests {
         let words = [&words, options, &["--", "true"]].concat();
         let run = RunArguments::try_parse_from(words).unwrap().run;
         let key = SecretBytes::copy_from(b"key");
-        let api = |asked: &ProxySpec| asked.found(Apis::known()).unwrap();
+        let api = |spec: &ProxySpec| spec.resolve_api(Apis::known()).unwrap();
         let keys = run
             .proxied
             .apis
             .iter()
-            .map(|asked| run.proxied.bind(api(asked), &key).unwrap());
+            .map(|spec| run.proxied.bind(api(spec), &key).unwrap());
         run.proxied
             .check(&keys.collect::<Vec<_>>())
             .err()
@@ -437,6 +438,6 @@ mod tests {
         assert_eq!(refusal(&["--resolve", acme, "--resolve", openai]), None);
         let misspelt = refusal(&["--resolve", "api.opnai.com=127.0.0.1:1"]).unwrap();
         assert!(misspelt.contains("api.opnai.com"), "{misspelt}");
-        assert!(refusal(&["--requests", "opnai=1"]).is_some_and(|told| told.contains("opnai")));
+        assert!(refusal(&["--requests", "opnai=1"]).is_some_and(|message| message.contains("opnai")));
     }
 }

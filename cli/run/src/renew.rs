@@ -1,4 +1,4 @@
-//! Closes an API to the command while its user may not read the key, or while no node can tell.
+//! Blocks the command's access to an API while its user may not read the key, or while no node can confirm access.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -14,66 +14,66 @@ use tokio::time::timeout;
 use crate::child::tell;
 use crate::proxy::Key;
 
-/// Reads each key at intervals, and when the rights change. A new value replaces the old one. A refusal, or an outage of all nodes, closes the API and
-/// all its connections; the next answer with the key opens it again.
+/// Rereads each key at intervals, and whenever permissions change. A new value replaces the old one. A denial, or an
+/// outage of all nodes, blocks the API and closes its connections. The next successful read unblocks it.
 pub(super) async fn renew(
     (client, rights): (&Client, &Rights),
     keys: &[Key],
     purpose: &str,
-    every: Duration,
+    interval: Duration,
     offline: Duration,
 ) -> Infallible {
-    let each = keys
+    let tasks = keys
         .iter()
-        .map(|key| Box::pin(keep((client, rights.clone()), key, purpose, every, offline)));
-    select_all(each).await.0
+        .map(|key| Box::pin(renew_key((client, rights.clone()), key, purpose, interval, offline)));
+    select_all(tasks).await.0
 }
 
-async fn keep(
+async fn renew_key(
     (client, mut rights): (&Client, Rights),
     key: &Key,
     purpose: &str,
-    every: Duration,
+    interval: Duration,
     offline: Duration,
 ) -> Infallible {
-    let mut confirmed = Moment::now();
+    let mut confirmed = Timestamp::now();
     loop {
-        rights.changed(every).await;
+        rights.changed(interval).await;
         // A node that hangs must not keep the API open for longer.
-        let left = offline.saturating_sub(confirmed.since.elapsed()).max(every);
-        let answer = timeout(left, client.get(key.path.as_str(), None, purpose)).await;
+        let remaining = offline.saturating_sub(confirmed.instant.elapsed()).max(interval);
+        let answer = timeout(remaining, client.get(key.path.as_str(), None, purpose)).await;
         let closed = match answer {
-            Ok(Ok(opened)) => match renewed(key, &opened.value) {
+            Ok(Ok(opened)) => match apply_new_value(key, &opened.value) {
                 None => {
-                    confirmed = Moment::now();
+                    confirmed = Timestamp::now();
                     continue;
                 }
-                Some(bad) => bad,
+                Some(failure) => failure,
             },
             Ok(Err(error)) if is_refusal(&error) => {
-                Closed::Refused(format!("{} since {}", error.message, Moment::now()))
+                Closed::Refused(format!("{} since {}", error.message, Timestamp::now()))
             }
-            _ if confirmed.since.elapsed() < offline => continue,
+            _ if confirmed.instant.elapsed() < offline => continue,
             _ => Closed::Offline(format!("no node has answered since {confirmed}")),
         };
         if !key.bound.is_closed_alike(&closed) {
-            let (Closed::Refused(why) | Closed::Offline(why)) = &closed;
+            let (Closed::Refused(reason) | Closed::Offline(reason)) = &closed;
             tell(&format!(
-                "symbolon closed {} to the command: {why}. It asks again every {} s",
+                "symbolon closed {} to the command: {reason}. It asks again every {} s",
                 key.bound.service.name,
-                every.as_secs().max(1)
+                interval.as_secs().max(1)
             ));
             key.bound.close(closed);
         }
     }
 }
 
-/// Takes the key as it is now; returns why it cannot be used.
-fn renewed(key: &Key, value: &SecretBytes) -> Option<Closed> {
+/// Replaces the key with its current value. Returns the reason if that value cannot be used.
+fn apply_new_value(key: &Key, value: &SecretBytes) -> Option<Closed> {
     let was_open = key.bound.is_open();
-    if let Err(bad) = key.bound.renew(value) {
+    if let Err(error) = key.bound.renew(value) {
         return Some(Closed::Refused(format!(
-            "the new value of {} cannot be sent: {bad}",
+            "the new value of {} cannot be sent: {error}",
             key.path
         )));
     }
@@ -84,25 +84,25 @@ fn renewed(key: &Key, value: &SecretBytes) -> Option<Closed> {
     None
 }
 
-/// A moment, also as people read it.
-struct Moment {
-    since: Instant,
-    ms: u64,
+/// A point in time, on both the monotonic clock and the wall clock.
+struct Timestamp {
+    instant: Instant,
+    unix_ms: u64,
 }
 
-impl Moment {
+impl Timestamp {
     fn now() -> Self {
         Self {
-            since: Instant::now(),
-            ms: now_ms().unwrap_or(0),
+            instant: Instant::now(),
+            unix_ms: now_ms().unwrap_or(0),
         }
     }
 }
 
-impl std::fmt::Display for Moment {
-    /// The time of day.
+impl std::fmt::Display for Timestamp {
+    /// Formats the time of day.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let text = show_ms(self.ms);
+        let text = show_ms(self.unix_ms);
         write!(f, "{} UTC", text.get(11..16).unwrap_or(&text))
     }
 }

@@ -22,83 +22,84 @@ use tokio::time::timeout;
 use crate::child::left::Descendants;
 use crate::child::{OURSELVES, signals};
 
-/// How long the news of a change may take that has ended the command already.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for the notification of a change after the command has already failed.
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An entry in a secret's metadata: the versions before this one have leaked, and programs with them start anew at once.
+/// The metadata key that marks a leak. All versions before its value have leaked, and programs that use them restart
+/// immediately.
 pub const LEAKED: &str = "leaked_before";
 
-/// How long a command may take to end before it starts anew.
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
+/// How long a command may take to exit before it is killed for a restart.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a command ended.
+/// The outcome of running a command.
 pub struct RunOutcome {
     /// The exit code.
     pub code: u8,
-    /// A value has changed.
-    pub(super) starts_anew: bool,
+    /// Whether the command should restart, because a value has changed.
+    pub(super) should_restart: bool,
 }
 
-/// The secrets and folders that the command's values come from.
+/// The watches on the secrets and folders that the command's values come from.
 pub(super) struct Watches {
     client: Client,
-    each: Vec<(String, Watch)>,
-    within: Duration,
+    path_watches: Vec<(String, Watch)>,
+    max_delay: Duration,
     /// The user's purpose, which policies may require.
     purpose: String,
     lost: (UnboundedSender<String>, UnboundedReceiver<String>),
 }
 
 impl Watches {
-    /// Begins before the values are read, so that no change is lost.
+    /// Starts the watches. Call this before reading the values, so that no change is missed.
     pub(super) async fn begin(
         client: &Client,
         paths: Vec<String>,
-        within: Duration,
+        max_delay: Duration,
         purpose: &str,
     ) -> Result<Self, Error> {
-        let mut each = Vec::new();
+        let mut path_watches = Vec::new();
         for path in paths {
             let watch = while_waiting("connecting", client.watch(&path, None)).await?;
-            each.push((path, watch));
+            path_watches.push((path, watch));
         }
         let client = client.clone();
         Ok(Self {
             client,
-            each,
-            within,
+            path_watches,
+            max_delay,
             purpose: purpose.to_owned(),
             lost: unbounded_channel(),
         })
     }
 
-    /// Takes the path of each role whose lease is over.
+    /// Returns a sender for the path of each role whose lease has ended.
     pub(super) fn lost(&self) -> UnboundedSender<String> {
         self.lost.0.clone()
     }
 
-    /// Waits until one has a new value; returns its path.
+    /// Waits until a secret changes or a lease ends, and returns its path.
     async fn changed(&mut self) -> String {
-        let each = std::mem::take(&mut self.each);
-        let new_value = |(path, watch)| new_value(&self.client, &self.purpose, path, watch);
-        let mut each: FuturesUnordered<_> = each.into_iter().map(new_value).collect();
+        let path_watches = std::mem::take(&mut self.path_watches);
+        let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
+        let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
         tokio::select! {
-            Some(path) = each.next() => path,
+            Some(path) = path_watches.next() => path,
             path = self.lost.1.recv() => path.unwrap_or_default(),
         }
     }
 }
 
-/// Tells of values that a command goes on without: its client would lose its session if it started anew.
-pub(super) async fn tell(client: &Client, paths: Vec<String>) -> Infallible {
-    let mut each = Vec::new();
+/// Reports changes of values without restarting the command, because a restart would end its client's session.
+pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infallible {
+    let mut path_watches = Vec::new();
     for path in paths {
         if let Ok(watch) = client.watch(&path, None).await {
-            each.push((path, watch));
+            path_watches.push((path, watch));
         }
     }
-    let telling = each.into_iter().map(|(path, mut watch)| async move {
-        // Who may not look is not told.
+    let reporters = path_watches.into_iter().map(|(path, mut watch)| async move {
+        // A user who may not watch the path gets no reports.
         while let Ok(change) = watch.next().await {
             if change.kind == ChangeKind::Put {
                 say(&format!(
@@ -107,12 +108,13 @@ pub(super) async fn tell(client: &Client, paths: Vec<String>) -> Infallible {
             }
         }
     });
-    join_all(telling).await;
+    join_all(reporters).await;
     pending().await
 }
 
-/// Waits until a command that starts anew would get its new value. A folder is no secret.
-async fn readable(client: &Client, path: &str, purpose: &str) {
+/// Waits until a restarted command could read the new value. "Not found" counts as success, because the path may be a
+/// folder.
+async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
     while let Err(error) = client.get(path, None, purpose).await
         && error.code != Code::NotFound
     {
@@ -124,18 +126,19 @@ async fn readable(client: &Client, path: &str, purpose: &str) {
     }
 }
 
-/// Whether a secret has its latest version, or the one after it, because the one before has leaked.
+/// Returns whether the secret's latest version is the first or second one after a leak.
 async fn follows_a_leak(client: &Client, path: &str) -> bool {
-    // A program without the right to see that waits.
-    let Ok(known) = client.metadata(path).await else {
+    // A program that may not read the metadata restarts with the usual delay.
+    let Ok(metadata) = client.metadata(path).await else {
         return false;
     };
-    let mut entries = known.custom.iter().filter(|entry| entry.key == LEAKED);
-    let before = entries.next().and_then(|entry| entry.text.parse::<u64>().ok());
-    before.is_some_and(|before| (before..=before + 1).contains(&known.latest))
+    let mut entries = metadata.custom.iter().filter(|entry| entry.key == LEAKED);
+    let leaked_before = entries.next().and_then(|entry| entry.text.parse::<u64>().ok());
+    leaked_before.is_some_and(|leaked_before| (leaked_before..=leaked_before + 1).contains(&metadata.latest))
 }
 
-/// Returns whether a write has stored the value that was there before. If that cannot be read, it counts as another.
+/// Returns whether a write stored the same value as the previous version. A value that cannot be read counts as
+/// different.
 async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool {
     let Some(&version) = change.versions.last().filter(|version| **version > 1) else {
         return false;
@@ -145,14 +148,14 @@ async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool 
     both.is_ok_and(|(before, now)| before.value.expose() == now.value.expose())
 }
 
-async fn new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
+async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
     loop {
         match watch.next().await {
             Ok(change) if change.kind == ChangeKind::Put && !repeats_value(client, &change, purpose).await => {
                 return change.path;
             }
             Ok(_) => {}
-            // The nodes remember no more whether it has changed.
+            // The nodes no longer have the history that shows whether it has changed.
             Err(error) if error.code == Code::TooFarBehind => return path.trim_end_matches('/').to_owned(),
             Err(error) if matches!(error.code, Code::NoQuorum | Code::NotFresh | Code::Overloaded) => {
                 tokio::time::sleep(Duration::from_secs(5)).await;
@@ -168,77 +171,78 @@ async fn new_value(client: &Client, purpose: &str, path: String, mut watch: Watc
     }
 }
 
-/// Runs the command to its end, which a change brings about: we end it, or it ends because its old value works no more, as after
-/// a leak.
-pub(super) async fn follow(
+/// Runs the command until it exits, and decides whether to restart it. After a change, this function stops the command,
+/// unless it has already failed because its old value no longer works, as after a leak.
+pub(super) async fn run_until_change(
     command: impl Future<Output = Result<u8, Error>>,
     watches: Option<Watches>,
 ) -> Result<RunOutcome, Error> {
     let mut command = pin!(command);
-    let ended = |code, starts_anew| RunOutcome { code, starts_anew };
+    let outcome = |code, should_restart| RunOutcome { code, should_restart };
     let Some(mut watches) = watches else {
-        return Ok(ended(command.await?, false));
+        return Ok(outcome(command.await?, false));
     };
     let signals = signals::watch(&[]).map_err(|error| local(format!("signals cannot be watched: {error}")))?;
-    let (client, within) = (watches.client.clone(), watches.within);
+    let (client, max_delay) = (watches.client.clone(), watches.max_delay);
     let purpose = watches.purpose.clone();
     let mut change = pin!(watches.changed());
-    let mut known = None;
+    let mut changed_path = None;
     let path = tokio::select! {
         code = &mut command => Err(code?),
-        path = &mut change => Ok(known.insert(path).clone()),
+        path = &mut change => Ok(changed_path.insert(path).clone()),
     };
-    let failed = match path {
+    let exit_code = match path {
         Err(code) => code,
-        // Programs with the same value do not all restart at once, and work on while the new one cannot be read.
+        // Programs that share a value restart at different times, and keep running while the new value is unreadable.
         Ok(path) => tokio::select! {
             code = &mut command => code?,
             () = async {
                 let is_urgent = path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
                 if !is_urgent {
-                    tokio::time::sleep(within.mul_f64(rand::random())).await;
+                    tokio::time::sleep(max_delay.mul_f64(rand::random())).await;
                 }
-                readable(&client, &path, &purpose).await;
+                wait_until_readable(&client, &path, &purpose).await;
             } => {
                 say(&format!("{path} has changed: restarting the command"));
-                // The command gets it, as if somebody had sent it to this program.
-                let below = Descendants::now();
-                kill(getpid(), Signal::SIGTERM).map_err(|error| local(format!("the command cannot be ended: {error}")))?;
-                let code = match timeout(ENDS_WITHIN, &mut command).await {
+                // The signal is forwarded to the command, as if it came from outside.
+                let descendants = Descendants::now();
+                kill(getpid(), Signal::SIGTERM).map_err(|error| local(format!("the command cannot be stopped: {error}")))?;
+                let code = match timeout(STOP_TIMEOUT, &mut command).await {
                     Ok(code) => code?,
                     Err(_) => {
-                        say(&format!("the command has not ended for {} s, and is killed", ENDS_WITHIN.as_secs()));
-                        below.end(Duration::ZERO).await;
+                        say(&format!("the command did not exit within {} s, and is killed", STOP_TIMEOUT.as_secs()));
+                        descendants.end(Duration::ZERO).await;
                         command.await?
                     }
                 };
-                below.end(ENDS_WITHIN).await;
-                return Ok(ended(code, true));
+                descendants.end(STOP_TIMEOUT).await;
+                return Ok(outcome(code, true));
             }
         },
     };
-    // Done, or somebody wanted it to end. Ctrl-C on the command's own terminal does not reach this process.
-    let by_hand = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
-    let by_hand = by_hand.iter().any(|signal| i32::from(failed) == 128 + *signal as i32);
-    if failed == 0 || by_hand || !signals.is_empty() {
-        return Ok(ended(failed, false));
+    // Do not restart after a success or a manual stop. Ctrl-C on the command's own terminal does not reach this
+    // process.
+    let stopped_manually = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
+    let stopped_manually = stopped_manually.iter().any(|signal| i32::from(exit_code) == 128 + *signal as i32);
+    if exit_code == 0 || stopped_manually || !signals.is_empty() {
+        return Ok(outcome(exit_code, false));
     }
-    let path = match known {
+    let path = match changed_path {
         Some(path) => path,
-        None => match timeout(TOLD_WITHIN, change).await {
+        None => match timeout(NOTIFICATION_TIMEOUT, change).await {
             Ok(path) => path,
-            Err(_) => return Ok(ended(failed, false)),
+            Err(_) => return Ok(outcome(exit_code, false)),
         },
     };
     say(&format!(
-        "the command exited with {failed}, and {path} has changed: restarting it"
+        "the command exited with {exit_code}, and {path} has changed: restarting it"
     ));
-    readable(&client, &path, &purpose).await;
-    Ok(ended(failed, true))
+    wait_until_readable(&client, &path, &purpose).await;
+    Ok(outcome(exit_code, true))
 }
 
-/// Starts this program anew in the same process, with the same words.
-pub(super) fn again() -> Result<Infallible, Error> {
+/// Replaces this process with a new instance of this program, with the same arguments.
+pub(super) fn exec_self() -> Result<Infallible, Error> {
     let error = std::process::Command::new(OURSELVES)
         .args(std::env::args_os().skip(1))
         .exec();

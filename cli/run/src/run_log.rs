@@ -1,7 +1,8 @@
 //! Logs of commands that use keys through the proxy: one file for each run, one JSON object a line.
 //!
-//! A request is logged before it is sent, and its end when the answer is complete. Keys, bodies and URL parameters are
-//! never logged; of a call of an MCP server's tool, the arguments are. The files are beside the user's configuration, where the command cannot reach them.
+//! A request is logged before it is sent, and again when its response is complete. Keys, bodies and URL parameters are
+//! never logged, but the arguments of MCP tool calls are. The files are next to the user's configuration, where the
+//! command cannot reach them.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -42,7 +43,7 @@ pub(crate) enum Line {
         /// The code of the refusal, if the request was not sent.
         refused: Option<String>,
     },
-    /// A request is over.
+    /// A request has finished.
     Response {
         number: u64,
         status: Option<u16>,
@@ -55,49 +56,49 @@ pub(crate) enum Line {
         time_ms: u64,
         tool: String,
         arguments: String,
-        /// Why the server did not get the call.
+        /// The reason why the call was blocked, if it was.
         refused: Option<String>,
     },
     /// The command ended.
     Ended { time_ms: u64, exit_code: u8 },
 }
 
-/// An API with a key.
+/// A proxied API and the path of its key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Api {
     pub(crate) name: String,
     pub(crate) path: String,
 }
 
-/// The log of a run, while it lasts.
+/// The open log of a running command.
 #[derive(Default)]
 pub struct Log {
-    /// `None` where no file can be written.
+    /// The log file, or `None` if it cannot be created.
     file: Option<Mutex<File>>,
     /// The APIs that the command has called.
-    used: Mutex<HashSet<String>>,
+    used_apis: Mutex<HashSet<String>>,
     /// Subjects of messages that the user has already seen.
-    told: Mutex<HashSet<String>>,
+    shown_subjects: Mutex<HashSet<String>>,
 }
 
 impl Log {
     /// Begins the log of a new run, and removes the oldest logs.
-    pub(crate) fn begin(user_file: &Path, words: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
-        let command = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    pub(crate) fn begin(user_file: &Path, command_line: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
+        let command = command_line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
         let folder = folder(user_file);
         let time_ms = now_ms()?;
         // The names sort by time.
         let name = show_ms(time_ms).replace([':', '-'], "").replace('T', "-");
         let name = name.get(..15).unwrap_or(&name);
-        let place = folder.join(format!("{name}-{}", std::process::id()));
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        let open = || File::options().append(true).create_new(true).mode(0o600).open(&place);
-        let log = match made.and_then(|()| open()) {
+        let path = folder.join(format!("{name}-{}", std::process::id()));
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        let open = || File::options().append(true).create_new(true).mode(0o600).open(&path);
+        let log = match created.and_then(|()| open()) {
             Ok(open) => Self {
                 file: Some(Mutex::new(open)),
                 ..Self::default()
             },
-            // As in containers, where the home is read-only.
+            // This happens in containers, where the home directory is read-only.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -107,14 +108,14 @@ impl Log {
                 let folder = folder.display();
                 say(&format!(
                     "warning: the requests of this run are not recorded: {folder}: {error}. \
-                     To record them, let XDG_CONFIG_HOME name a folder in which you may write"
+                     To record them, set XDG_CONFIG_HOME to a writable directory"
                 ));
                 return Ok(Self::default());
             }
-            Err(error) => return Err(file(&place, &error)),
+            Err(error) => return Err(file(&path, &error)),
         };
         log.write(&Line::Started { time_ms, command, apis })
-            .map_err(|error| file(&place, &error))?;
+            .map_err(|error| file(&path, &error))?;
         let names = names(&folder)?;
         for old in names.iter().rev().skip(RUNS_KEPT).filter(|name| !is_running(name)) {
             match fs::remove_file(folder.join(old)) {
@@ -146,9 +147,9 @@ impl Log {
             .map_err(|error| local(format!("the log of this run: {error}")))
     }
 
-    /// Whether the command has called an API.
+    /// Returns whether the command has called an API.
     pub(crate) fn has_used(&self, api: &str) -> bool {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner).contains(api)
+        self.used_apis.lock().unwrap_or_else(PoisonError::into_inner).contains(api)
     }
 
     fn write(&self, line: &Line) -> io::Result<()> {
@@ -159,59 +160,59 @@ impl Log {
     }
 
     /// Shows the user a message, once for each subject.
-    fn tell(&self, subject: String, text: &str) {
-        if self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(subject) {
+    fn print_once(&self, subject: String, text: &str) {
+        if self.shown_subjects.lock().unwrap_or_else(PoisonError::into_inner).insert(subject) {
             tell(text);
         }
     }
 }
 
 impl Journal for Log {
-    fn asked(&self, asked: &RequestStart<'_>) -> io::Result<()> {
+    fn asked(&self, request: &RequestStart<'_>) -> io::Result<()> {
         let time_ms = now_ms().map_err(|error| io::Error::other(error.to_string()))?;
-        if let Some(api) = asked.service {
-            let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-            if !used.contains(api) {
-                used.insert(api.to_owned());
+        if let Some(api) = request.service {
+            let mut used_apis = self.used_apis.lock().unwrap_or_else(PoisonError::into_inner);
+            if !used_apis.contains(api) {
+                used_apis.insert(api.to_owned());
             }
         }
         self.write(&Line::Request {
-            number: asked.number,
+            number: request.number,
             time_ms,
-            api: asked.service.map(str::to_owned),
-            method: asked.method.to_owned(),
-            host: asked.target.to_string(),
-            path: asked.path.to_owned(),
-            refused: asked.refused.map(|refusal| refusal.code().to_owned()),
+            api: request.service.map(str::to_owned),
+            method: request.method.to_owned(),
+            host: request.target.to_string(),
+            path: request.path.to_owned(),
+            refused: request.refused.map(|refusal| refusal.code().to_owned()),
         })
     }
 
     fn note(&self, text: &str) {
-        self.tell(text.to_owned(), &format!("note: {text}"));
+        self.print_once(text.to_owned(), &format!("note: {text}"));
     }
 
     fn failed(&self, refusal: &Refusal) {
         let next = refusal.next().map(|next| format!("; to allow it: {next}"));
-        let what = match refusal.status().is_server_error() {
+        let summary = match refusal.status().is_server_error() {
             true => "a request failed",
             false => "symbolon refused a request",
         };
-        self.tell(
+        self.print_once(
             refusal.subject(),
-            &format!("{what}: {refusal}{}", next.unwrap_or_default()),
+            &format!("{summary}: {refusal}{}", next.unwrap_or_default()),
         );
     }
 
-    fn ended(&self, ended: &RequestEnd) {
-        let written = self.write(&Line::Response {
-            number: ended.number,
-            status: ended.status,
-            sent_bytes: ended.sent_bytes,
-            received_bytes: ended.received_bytes,
-            duration_ms: ms(ended.duration),
+    fn ended(&self, end: &RequestEnd) {
+        let result = self.write(&Line::Response {
+            number: end.number,
+            status: end.status,
+            sent_bytes: end.sent_bytes,
+            received_bytes: end.received_bytes,
+            duration_ms: ms(end.duration),
         });
-        if let Err(error) = written {
-            self.tell(
+        if let Err(error) = result {
+            self.print_once(
                 "log".to_owned(),
                 &format!("warning: the log of this run is incomplete: {error}"),
             );
@@ -219,13 +220,13 @@ impl Journal for Log {
     }
 }
 
-/// Whether a process has the number that ends a log's name.
+/// Returns whether the process whose id ends the log's name still exists.
 fn is_running(name: &str) -> bool {
     let process = name.rsplit('-').next().unwrap_or_default();
     Path::new("/proc").join(process).exists()
 }
 
-/// Where the logs are.
+/// Returns the directory of the run logs.
 fn folder(user_file: &Path) -> PathBuf {
     user_file
         .parent()
@@ -233,7 +234,7 @@ fn folder(user_file: &Path) -> PathBuf {
         .join(symbolon_cli_common::settings::RUN_LOGS)
 }
 
-/// The names of all runs, oldest first.
+/// Returns the names of all runs, oldest first.
 fn names(folder: &Path) -> Result<Vec<String>, Error> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -248,7 +249,7 @@ fn names(folder: &Path) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// All runs, newest first.
+/// Reads the logs of all runs, newest first.
 pub(crate) fn all(user_file: &Path) -> Result<Vec<(String, Vec<Line>)>, Error> {
     let folder = folder(user_file);
     let names = names(&folder)?.into_iter().rev();
@@ -257,26 +258,26 @@ pub(crate) fn all(user_file: &Path) -> Result<Vec<(String, Vec<Line>)>, Error> {
         .collect()
 }
 
-/// One run, or the newest.
+/// Reads the log of the named run, or of the newest run.
 pub(crate) fn one(user_file: &Path, name: Option<&str>) -> Result<Vec<Line>, Error> {
     let folder = folder(user_file);
     let names = names(&folder)?;
-    let found = match name {
-        Some(name) => names.iter().find(|known| *known == name),
+    let run_name = match name {
+        Some(name) => names.iter().find(|candidate| *candidate == name),
         None => names.last(),
     };
-    let found = found.ok_or_else(|| usage("there is no such run").next("symbolon runs"))?;
-    lines(&folder.join(found))
+    let run_name = run_name.ok_or_else(|| usage("there is no such run").next("symbolon runs"))?;
+    lines(&folder.join(run_name))
 }
 
 fn lines(path: &Path) -> Result<Vec<Line>, Error> {
     let open = File::open(path).map_err(|error| file(path, &error))?;
-    let mut found = Vec::new();
+    let mut entries = Vec::new();
     for line in BufReader::new(open).lines() {
         // The last line may be incomplete if the machine stopped.
         if let Ok(line) = serde_json::from_str(&line.map_err(|error| file(path, &error))?) {
-            found.push(line);
+            entries.push(line);
         }
     }
-    Ok(found)
+    Ok(entries)
 }

@@ -1,4 +1,4 @@
-//! `runs`, `runs show`: logs of commands that use keys through the proxy.
+//! `runs` and `runs show`: print the logs of commands that used keys through the proxy.
 
 use std::collections::HashMap;
 
@@ -53,14 +53,14 @@ fn list(settings: &Settings) -> Result<(), Error> {
 }
 
 fn summary(name: &str, lines: &[Line], now: u64, settings: &Settings) -> Record {
-    let (mut begun, mut words, mut names) = (0, String::new(), String::new());
+    let (mut started_ms, mut command_line, mut api_names) = (0, String::new(), String::new());
     let (mut calls, mut requests, mut refusals, mut code) = (0, 0, 0, None);
     for line in lines {
         match line {
             Line::Started { time_ms, command, apis } => {
-                begun = *time_ms;
-                words = command.join(" ");
-                names = apis.iter().map(|api| api.name.as_str()).collect::<Vec<_>>().join(" ");
+                started_ms = *time_ms;
+                command_line = command.join(" ");
+                api_names = apis.iter().map(|api| api.name.as_str()).collect::<Vec<_>>().join(" ");
             }
             Line::Request { refused, .. } => {
                 requests += 1;
@@ -75,25 +75,25 @@ fn summary(name: &str, lines: &[Line], now: u64, settings: &Settings) -> Record 
         }
     }
     let started = if settings.output.for_people() {
-        brief(begun, now).into()
+        brief(started_ms, now).into()
     } else {
-        time(begun)
+        time(started_ms)
     };
     Record::new()
         .with("run", name)
         .with("started", started)
-        .with("apis", names)
+        .with("apis", api_names)
         .with("requests", requests)
         .with("refused", refusals)
         .with("exit_code", code)
         .with("tool_calls", calls)
-        .with("command", words)
+        .with("command", command_line)
 }
 
 fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
     let now = now_ms()?;
     let lines = one(&settings.user_file, run)?;
-    let ends = lines.iter().filter_map(|line| match line {
+    let responses = lines.iter().filter_map(|line| match line {
         Line::Response {
             number,
             status,
@@ -103,12 +103,12 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
         } => Some((*number, (*status, *sent_bytes, *received_bytes, *duration_ms))),
         _ => None,
     });
-    let ends: HashMap<_, _> = ends.collect();
-    let at = |time_ms: u64| match settings.output.for_people() {
+    let responses: HashMap<_, _> = responses.collect();
+    let format_time = |time_ms: u64| match settings.output.for_people() {
         true => brief(time_ms, now).into(),
         false => time(time_ms),
     };
-    let refusal = |refused: &Option<String>| refused.as_ref().map(|why| format!("refused: {why}"));
+    let refusal = |refused: &Option<String>| refused.as_ref().map(|reason| format!("refused: {reason}"));
     let record = |line: &Line| match line {
         Line::Request {
             number,
@@ -119,17 +119,17 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
             path,
             refused,
         } => {
-            let end = ends.get(number).copied();
-            let status = end.and_then(|(status, ..)| status).map(|status| status.to_string());
+            let response = responses.get(number).copied();
+            let status = response.and_then(|(status, ..)| status).map(|status| status.to_string());
             let record = Record::new()
-                .with("time", at(*time_ms))
+                .with("time", format_time(*time_ms))
                 .with("api", api.clone())
                 .with("method", method.as_str())
                 .with("address", format!("{host}{path}"))
                 .with("result", refusal(refused).or(status).unwrap_or_default())
-                .with("sent_bytes", end.map(|(_, sent, ..)| sent))
-                .with("received_bytes", end.map(|(_, _, received, _)| received))
-                .with("duration_ms", end.map(|(.., duration)| duration));
+                .with("sent_bytes", response.map(|(_, sent, ..)| sent))
+                .with("received_bytes", response.map(|(_, _, received, _)| received))
+                .with("duration_ms", response.map(|(.., duration)| duration));
             Some(record)
         }
         Line::Call {
@@ -139,7 +139,7 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
             refused,
         } => {
             let record = Record::new()
-                .with("time", at(*time_ms))
+                .with("time", format_time(*time_ms))
                 .with("api", None::<String>)
                 .with("method", "tool")
                 .with("address", format!("{tool} {arguments}"))

@@ -1,4 +1,4 @@
-//! `run --serve`: other programs reach a port on which a locked command listens.
+//! `run --serve`: lets other programs reach a port on which a sandboxed command listens.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -10,21 +10,21 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::sandbox::Sockets;
+use crate::sandbox::SocketFactory;
 
 /// Forwards connections to the same port in the command's network.
-pub(super) async fn serve(listener: TcpListener, port: u16, sockets: Arc<Mutex<Sockets>>) {
+pub(super) async fn serve(listener: TcpListener, port: u16, sockets: Arc<Mutex<SocketFactory>>) {
     loop {
         match listener.accept().await {
             // Ignore errors: if one side closes the connection, the other notices.
-            Ok((client, _)) => drop(tokio::spawn(pass_on(client, port, Arc::clone(&sockets)))),
+            Ok((client, _)) => drop(tokio::spawn(forward_connection(client, port, Arc::clone(&sockets)))),
             // Usually too many files are open; wait until some are closed.
             Err(_) => sleep(QUIET).await,
         }
     }
 }
 
-async fn pass_on(mut client: TcpStream, port: u16, sockets: Arc<Mutex<Sockets>>) -> io::Result<()> {
+async fn forward_connection(mut client: TcpStream, port: u16, sockets: Arc<Mutex<SocketFactory>>) -> io::Result<()> {
     let socket = spawn_blocking(move || sockets.lock().unwrap_or_else(PoisonError::into_inner).new_socket()).await??;
     socket.set_nonblocking(true)?;
     let mut server = TcpSocket::from_std_stream(socket)

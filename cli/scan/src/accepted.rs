@@ -1,5 +1,6 @@
-//! `.symbolonignore`: findings that a project has accepted, such as a revoked key in its history. A line names a place, as
-//! `COMMIT:FILE:LINE` or `FILE:LINE`. It holds no hash of the key, from which a weak password could be guessed.
+//! `.symbolonignore`: findings that a project has accepted, such as a revoked key in its history. Each line names a
+//! location, as `COMMIT:FILE:LINE` or `FILE:LINE`. The file holds no hash of the key, because a weak password could be
+//! guessed from it.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -9,26 +10,26 @@ use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
 
 pub(super) const FILE: &str = ".symbolonignore";
-/// Git abbreviates hashes to more digits as a repository grows.
+/// The minimum length of a commit hash. Git abbreviates hashes to more digits as a repository grows.
 const HASH_DIGITS_MIN: usize = 7;
 
-/// Accepted places: file, line, and the commit, which is empty for the file as it is now.
+/// The locations of accepted findings: file, line and commit. The commit is empty for the working copy.
 #[derive(Default)]
-pub(super) struct Accepted(BTreeSet<(PathBuf, usize, String)>);
+pub(super) struct IgnoreList(BTreeSet<(PathBuf, usize, String)>);
 
-impl Accepted {
-    /// Adds the list in this folder, and those above it within its repository.
+impl IgnoreList {
+    /// Loads the ignore files of this directory and of its ancestors within the repository.
     pub(super) fn load(&mut self, folder: &Path) -> Result<(), Error> {
-        let top = folder.ancestors().position(|above| above.join(".git").exists());
+        let top = folder.ancestors().position(|ancestor| ancestor.join(".git").exists());
         for folder in folder.ancestors().take(top.unwrap_or(0) + 1) {
             let path = folder.join(FILE);
             let text = match path.symlink_metadata() {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
                 Err(error) => return Err(file(&path, &error)),
-                Ok(about) if about.is_file() && about.len() <= CONFIG_BYTES_MAX => {
+                Ok(metadata) if metadata.is_file() && metadata.len() <= CONFIG_BYTES_MAX => {
                     symbolon_settings::text::read(&path)?
                 }
-                Ok(_) => return Err(local(format!("{} is no plain file, or too large", path.display()))),
+                Ok(_) => return Err(local(format!("{} is not a regular file, or is too large", path.display()))),
             };
             symbolon_settings::text::check_line_ends(&text, &path)?;
             for (number, line) in (1..).zip(text.lines()) {
@@ -38,7 +39,7 @@ impl Accepted {
                     continue;
                 }
                 let (commit, name, line) = parse(line).ok_or_else(|| {
-                    local(format!("line {number} of {} names no place", path.display()))
+                    local(format!("line {number} of {} is not a valid location", path.display()))
                         .next("write COMMIT:FILE:LINE or FILE:LINE, as scan shows it")
                 })?;
                 self.0.insert((folder.join(name), line, commit.to_owned()));
@@ -58,8 +59,8 @@ impl Accepted {
     }
 }
 
-fn parse(place: &str) -> Option<(&str, &str, usize)> {
-    let (rest, line) = place.rsplit_once(':')?;
+fn parse(location: &str) -> Option<(&str, &str, usize)> {
+    let (rest, line) = location.rsplit_once(':')?;
     let is_hash = |text: &str| text.len() >= HASH_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let (commit, name) = rest
         .split_once(':')

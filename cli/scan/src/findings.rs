@@ -1,4 +1,4 @@
-//! Gathers what a scan finds, one finding for each key, and says what to do about it.
+//! Collects the results of a scan, with one finding for each key, and recommends what to do about each.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,27 +17,27 @@ use symbolon_crypto::enc::sha256;
 use symbolon_proxy::forms::{Forms, KeyMatch, Place};
 use symbolon_settings::text::shell_word;
 
-use super::accepted::{self, Accepted};
+use super::accepted::{self, IgnoreList};
 use super::history::{Commit, Read};
 use super::others_can_read;
 use crate::known_places::{IN_HOMES, IN_PROJECTS};
 
-/// What is kept: keys, and the places of each.
+/// The maximum number of keys that are recorded, and of locations for each key.
 const KEYS_MAX: usize = 10_000;
-const PLACES_MAX: usize = 20;
-/// A scan that takes longer names its first findings at once.
-const PATIENCE: Duration = Duration::from_millis(400);
-/// Early findings, and warnings.
-const TOLD_MAX: usize = 10;
-/// Files of tools that can ask a command for their login.
-const ASKING: [&str; 4] = [
+const LOCATIONS_MAX: usize = 20;
+/// The time after which a scan starts to print its first findings while it still runs.
+const EARLY_REPORT_AFTER: Duration = Duration::from_millis(400);
+/// The maximum number of early findings, and of warnings, that are printed.
+const PRINTED_MAX: usize = 10;
+/// The credential files of tools that can run a command to get their credentials.
+const CREDENTIAL_HELPER_FILES: [&str; 4] = [
     ".aws/credentials",
     ".git-credentials",
     ".docker/config.json",
     ".kube/config",
 ];
 
-/// Where a text is from.
+/// The origin of a scanned text.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) path: &'a Path,
@@ -45,10 +45,10 @@ pub(super) struct Source<'a> {
     pub(super) commit: Option<&'a Commit>,
 }
 
-/// A line of a file. Those that `import --move` takes come first.
+/// A line of a file. Locations that `import --move` can import sort first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Spot {
-    stays: bool,
+struct Location {
+    is_unmovable: bool,
     path: PathBuf,
     line: usize,
 }
@@ -56,44 +56,44 @@ struct Spot {
 #[derive(Default)]
 struct Finding {
     key: KeyMatch,
-    spots: BTreeSet<Spot>,
-    /// Spots beyond those that are kept.
-    more: usize,
-    /// Where it came into git.
-    first: Option<(Commit, Spot)>,
-    /// It is in source code or in a shell's history.
-    is_spilt: bool,
-    /// The project has accepted that git has this key.
+    locations: BTreeSet<Location>,
+    /// The number of further locations that are not recorded.
+    omitted: usize,
+    /// The commit and location at which the key first entered git.
+    first: Option<(Commit, Location)>,
+    /// Whether the key is in source code or in a shell's history.
+    is_spilled: bool,
+    /// Whether the project has accepted that git contains this key.
     is_accepted_in_git: bool,
 }
 
 #[derive(Default)]
 struct State {
     keys: BTreeMap<Hash, Finding>,
-    untold: Vec<String>,
+    pending_messages: Vec<String>,
     files: usize,
     commits: usize,
     binary: usize,
-    accepted: Accepted,
+    accepted: IgnoreList,
     unread: usize,
 }
 
 pub(super) struct Findings {
     forms: Forms,
-    here: PathBuf,
+    current_dir: PathBuf,
     home: Option<PathBuf>,
-    begun: Instant,
+    started: Instant,
     bar: ProgressBar,
     state: Mutex<State>,
 }
 
 impl Findings {
-    pub(super) fn new(forms: Forms, here: PathBuf, home: Option<PathBuf>) -> Self {
+    pub(super) fn new(forms: Forms, current_dir: PathBuf, home: Option<PathBuf>) -> Self {
         Self {
             forms,
-            here,
+            current_dir,
             home,
-            begun: Instant::now(),
+            started: Instant::now(),
             bar: ProgressBar::new_spinner(),
             state: Mutex::default(),
         }
@@ -103,16 +103,16 @@ impl Findings {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self, line: &str) {
+    fn print_line(&self, line: &str) {
         self.bar.suspend(|| say(&printable(&self.forms.without_keys(line))));
     }
 
-    /// Searches a text that begins in this line of its file.
+    /// Searches a text for keys. `line` is the number of its first line in the file.
     pub(super) fn search(&self, bytes: &[u8], Source { path, place, commit }: Source<'_>, mut line: usize) {
         let text = std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from);
-        let (found, mut counted_to) = (self.forms.find(&text, place), 0);
+        let (keys, mut counted_to) = (self.forms.find(&text, place), 0);
         let state = &mut *self.state();
-        for key in found {
+        for key in keys {
             line += text
                 .get(counted_to..key.at.start)
                 .unwrap_or_default()
@@ -120,8 +120,8 @@ impl Findings {
                 .count();
             counted_to = key.at.start;
             let digest = sha256(text.get(key.at.clone()).unwrap_or_default().as_bytes());
-            let spot = Spot {
-                stays: !Place::is_dotenv(path) || place != Place::Logins,
+            let location = Location {
+                is_unmovable: !Place::is_dotenv(path) || place != Place::Logins,
                 path: path.to_owned(),
                 line,
             };
@@ -131,19 +131,19 @@ impl Findings {
             match state.keys.len() {
                 _ if state.keys.contains_key(&digest) => {}
                 KEYS_MAX.. => continue,
-                TOLD_MAX.. => {}
+                PRINTED_MAX.. => {}
                 _ if is_accepted => {}
                 _ => state
-                    .untold
-                    .push(format!("found {} in {}", label(&key), self.spot(&spot))),
+                    .pending_messages
+                    .push(format!("found {} in {}", label(&key), self.location(&location))),
             }
             let finding = state.keys.entry(digest).or_default();
             finding.is_accepted_in_git |= is_accepted && commit.is_some();
-            finding.is_spilt |=
+            finding.is_spilled |=
                 place <= Place::Code && key.kind != "private key" || path.to_string_lossy().ends_with("history");
-            // The same name in whichever order threads come.
+            // Pick the same name regardless of the order in which the threads arrive.
             if finding.key.kind.is_empty()
-                || commit.is_none() && finding.spots.first().is_none_or(|first| spot < *first)
+                || commit.is_none() && finding.locations.first().is_none_or(|first| location < *first)
             {
                 finding.key = key;
             }
@@ -154,33 +154,33 @@ impl Findings {
                         .first
                         .as_ref()
                         .is_some_and(|(first, _)| first.time_s < commit.time_s) => {}
-                Some(commit) => finding.first = Some((commit.clone(), spot)),
-                None => drop(finding.spots.insert(spot)),
+                Some(commit) => finding.first = Some((commit.clone(), location)),
+                None => drop(finding.locations.insert(location)),
             }
-            if finding.spots.len() > PLACES_MAX {
-                finding.spots.pop_last();
-                finding.more += 1;
+            if finding.locations.len() > LOCATIONS_MAX {
+                finding.locations.pop_last();
+                finding.omitted += 1;
             }
         }
-        if self.begun.elapsed() > PATIENCE {
-            state.untold.drain(..).for_each(|line| self.tell(&line));
+        if self.started.elapsed() > EARLY_REPORT_AFTER {
+            state.pending_messages.drain(..).for_each(|line| self.print_line(&line));
             if !self.bar.is_hidden() {
-                let at = commit.map_or_else(
+                let progress = commit.map_or_else(
                     || counted(state.files, "file", "files"),
                     |commit| format!("history back to {}", day(commit)),
                 );
                 self.bar
-                    .set_message(format!("{at}, {}", counted(state.keys.len(), "key", "keys")));
+                    .set_message(format!("{progress}, {}", counted(state.keys.len(), "key", "keys")));
                 self.bar.inc(1);
             }
         }
     }
 
-    pub(super) fn has_read_a_file(&self) {
+    pub(super) fn count_file(&self) {
         self.state().files += 1;
     }
 
-    pub(super) fn has_left_out_a_binary_file(&self) {
+    pub(super) fn count_binary_file(&self) {
         self.state().binary += 1;
     }
 
@@ -188,63 +188,63 @@ impl Findings {
     pub(super) fn load_accepted(&self, folder: &Path) {
         let loaded = self.state().accepted.load(folder);
         if let Err(error) = loaded {
-            self.could_not_read(&folder.join(accepted::FILE), &error.in_one_line());
+            self.report_unreadable(&folder.join(accepted::FILE), &error.in_one_line());
         }
     }
 
-    pub(super) fn could_not_read(&self, path: &Path, why: &dyn Display) {
+    pub(super) fn report_unreadable(&self, path: &Path, reason: &dyn Display) {
         let mut state = self.state();
         state.unread += 1;
-        if state.unread <= TOLD_MAX {
-            self.tell(&format!("warning: {} is not read: {why}", self.name(path)));
+        if state.unread <= PRINTED_MAX {
+            self.print_line(&format!("warning: {} is not read: {reason}", self.name(path)));
         }
     }
 
-    pub(super) fn has_read_history(&self, repository: &Path, read: &Read, most: u32) {
+    pub(super) fn record_history(&self, repository: &Path, read: &Read, max_commits: u32) {
         self.state().commits += read.commits as usize;
         let (git, commits) = (
             repository.join(".git"),
             counted(read.commits as usize, "commit", "commits"),
         );
-        let cut = match &read.failure {
-            Some(why) => return self.could_not_read(&git, &format!("after {commits}, {why}")),
-            None if read.commits == most => "--commits reads more",
+        let hint = match &read.failure {
+            Some(reason) => return self.report_unreadable(&git, &format!("after {commits}, {reason}")),
+            None if read.commits == max_commits => "--commits reads more",
             None if git.join("shallow").exists() => "git fetch --unshallow gets the others",
             None => return,
         };
-        self.tell(&format!(
-            "warning: only the newest {commits} of {} were read; {cut}",
+        self.print_line(&format!(
+            "warning: only the newest {commits} of {} were read; {hint}",
             self.name(&git)
         ));
     }
 
     fn name(&self, path: &Path) -> String {
         let name = match (
-            path.strip_prefix(&self.here),
+            path.strip_prefix(&self.current_dir),
             self.home.as_ref().and_then(|home| path.strip_prefix(home).ok()),
         ) {
-            (Ok(within), _) => within.to_owned(),
-            (_, Some(within)) => Path::new("~").join(within),
+            (Ok(relative), _) => relative.to_owned(),
+            (_, Some(relative)) => Path::new("~").join(relative),
             _ => path.to_owned(),
         };
         self.forms.without_keys(&name.to_string_lossy())
     }
 
-    fn spot(&self, spot: &Spot) -> String {
-        format!("{}:{}", self.name(&spot.path), spot.line)
+    fn location(&self, location: &Location) -> String {
+        format!("{}:{}", self.name(&location.path), location.line)
     }
 
-    fn step(&self, spot: &Spot) -> Option<String> {
-        let is_among = |names: &[&str]| names.iter().any(|name| spot.path.ends_with(name));
-        let name = self.name(&spot.path);
-        let word = name
+    fn next_step(&self, location: &Location) -> Option<String> {
+        let is_one_of = |names: &[&str]| names.iter().any(|name| location.path.ends_with(name));
+        let name = self.name(&location.path);
+        let argument = name
             .strip_prefix("~/")
             .map_or_else(|| shell_word(&name), |rest| format!("~/{}", shell_word(rest)));
         Some(match () {
-            () if !spot.stays => format!("symbolon import {word} --move --to FOLDER"),
-            () if is_among(&IN_HOMES) || is_among(&IN_PROJECTS) => "symbolon mcp import --to FOLDER".to_owned(),
-            () if is_among(&ASKING) => "let the tool ask symbolon for it: docs/tools.md".to_owned(),
-            () if spot.path.parent()?.ends_with(".ssh") => format!("give it a passphrase: ssh-keygen -p -f {word}"),
+            () if !location.is_unmovable => format!("symbolon import {argument} --move --to FOLDER"),
+            () if is_one_of(&IN_HOMES) || is_one_of(&IN_PROJECTS) => "symbolon mcp import --to FOLDER".to_owned(),
+            () if is_one_of(&CREDENTIAL_HELPER_FILES) => "let the tool ask symbolon for it: docs/tools.md".to_owned(),
+            () if location.path.parent()?.ends_with(".ssh") => format!("give it a passphrase: ssh-keygen -p -f {argument}"),
             () => return None,
         })
     }
@@ -252,40 +252,40 @@ impl Findings {
     fn row(&self, finding: &Finding, for_people: bool) -> (Record, String) {
         let Finding {
             key,
-            spots,
-            more,
+            locations,
+            omitted,
             first,
-            is_spilt,
+            is_spilled,
             ..
         } = finding;
-        let mut places = Vec::from_iter(spots.iter().map(|spot| self.spot(spot)));
-        let count = places.len() + more;
+        let mut places = locations.iter().map(|location| self.location(location)).collect::<Vec<_>>();
+        let count = places.len() + omitted;
         places.extend(
             first
                 .iter()
-                .map(|(commit, spot)| format!("{}:{}", commit.hash, self.spot(spot))),
+                .map(|(commit, location)| format!("{}:{}", commit.hash, self.location(location))),
         );
         let exposed = first
             .as_ref()
             .map(|(commit, _)| format!("in git since {}", day(commit)));
         let exposed = exposed.or_else(|| {
-            spots
+            locations
                 .iter()
-                .any(|spot| others_can_read(&spot.path))
+                .any(|location| others_can_read(&location.path))
                 .then(|| "all users can read it".to_owned())
         });
         let (is_leaked, account) = (
             exposed.is_some(),
             key.account.map(|account| format!("account {account:012}")),
         );
-        let state = Vec::from_iter(exposed.into_iter().chain(account)).join(", ");
-        let steps = spots
+        let state = exposed.into_iter().chain(account).collect::<Vec<_>>().join(", ");
+        let steps = locations
             .iter()
-            .find_map(|spot| self.step(spot))
+            .find_map(|location| self.next_step(location))
             .into_iter()
-            .chain((is_leaked || *is_spilt).then(|| renewal(key, "PATH")));
+            .chain((is_leaked || *is_spilled).then(|| renewal(key, "PATH")));
         let next = steps
-            .reduce(|one, next| format!("{one}; {next}"))
+            .reduce(|joined, next| format!("{joined}; {next}"))
             .unwrap_or("symbolon put PATH, and give it to its program with symbolon run".to_owned());
         let record = if for_people {
             let others = if count > 1 {
@@ -309,20 +309,20 @@ impl Findings {
         (record, next)
     }
 
-    /// Prints all; returns whether everything was read, and holds no key.
+    /// Prints the findings and a summary. Returns whether everything was read and no key was found.
     pub(super) fn show(&self, settings: &Settings) -> Result<bool, Error> {
         self.bar.finish_and_clear();
         let (state, for_people) = (self.state(), settings.output.for_people());
-        let is_accepted = |one: &&Finding| {
-            let mut spots = one.spots.iter();
-            (one.first.is_none() || one.is_accepted_in_git)
-                && one.more == 0
-                && spots.all(|spot| state.accepted.covers(&spot.path, spot.line, None))
+        let is_accepted = |finding: &&Finding| {
+            let mut locations = finding.locations.iter();
+            (finding.first.is_none() || finding.is_accepted_in_git)
+                && finding.omitted == 0
+                && locations.all(|location| state.accepted.covers(&location.path, location.line, None))
         };
-        let (accepted, mut all): (Vec<_>, Vec<_>) = state.keys.values().partition(is_accepted);
-        all.sort_by_key(|one| (one.spots.is_empty(), one.spots.first(), &one.first));
-        let mut rows = Vec::from_iter(all.iter().map(|one| self.row(one, for_people)));
-        // Neighbours with the same step have it once, below the last.
+        let (accepted, mut reported): (Vec<_>, Vec<_>) = state.keys.values().partition(is_accepted);
+        reported.sort_by_key(|finding| (finding.locations.is_empty(), finding.locations.first(), &finding.first));
+        let mut rows = reported.iter().map(|finding| self.row(finding, for_people)).collect::<Vec<_>>();
+        // Consecutive findings with the same next step show it once, below the last of them.
         let mut below = String::new();
         for (_, next) in rows.iter_mut().rev() {
             if *next == below {
@@ -338,33 +338,33 @@ impl Findings {
                 .output
                 .list(&Vec::from_iter(rows.into_iter().map(|(record, _)| record)), "")?,
         }
-        let mut sum = format!(
+        let mut summary = format!(
             "{}{} in {} and {}",
             if state.keys.len() == KEYS_MAX { "the first " } else { "" },
-            counted(all.len(), "key", "keys"),
+            counted(reported.len(), "key", "keys"),
             counted(state.files, "file", "files"),
             counted(state.commits, "commit", "commits")
         );
-        for (count, what) in [
+        for (count, description) in [
             (accepted.len(), "accepted"),
             (state.binary, "left out as binary"),
             (state.unread, "not read"),
         ] {
-            sum.extend((count > 0).then(|| format!("; {count} {what}")));
+            summary.extend((count > 0).then(|| format!("; {count} {description}")));
         }
-        if for_people && all.iter().any(|one| one.spots.len() > 1) {
-            sum += "; -o yaml names their places";
+        if for_people && reported.iter().any(|finding| finding.locations.len() > 1) {
+            summary += "; -o yaml lists their locations";
         }
-        if all.iter().any(|one| one.first.is_some() && !one.is_accepted_in_git) {
-            sum += &format!(
+        if reported.iter().any(|finding| finding.first.is_some() && !finding.is_accepted_in_git) {
+            summary += &format!(
                 "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}; -o yaml shows each commit",
                 accepted::FILE
             );
         }
         say(&format!(
-            "{sum}\nnot looked for: passwords in source code (Gitleaks guesses at those), hashes, browsers' stores"
+            "{summary}\nnot looked for: passwords in source code (Gitleaks guesses at those), hashes, browsers' stores"
         ));
-        Ok(all.is_empty() && state.unread == 0 && state.keys.len() < KEYS_MAX)
+        Ok(reported.is_empty() && state.unread == 0 && state.keys.len() < KEYS_MAX)
     }
 }
 
@@ -376,7 +376,7 @@ fn day(commit: &Commit) -> String {
     format!("{:.10}", show_ms(commit.time_s.min(u32::MAX.into()) * 1000))
 }
 
-/// How a key that others may know is replaced, once it is the secret at this path.
+/// Returns advice on how to replace a key that may have leaked, once it is stored as the secret at this path.
 pub fn renewal(key: &KeyMatch, path: &str) -> String {
     let is_database = key.kind.ends_with(" login")
         && ["postgres", "mysql", "mariadb", "redis", "valkey"]
@@ -387,6 +387,6 @@ pub fn renewal(key: &KeyMatch, path: &str) -> String {
         None if is_database => {
             format!("new password: symbolon rotation add, then symbolon rotation run {path} --leaked")
         }
-        None => "replace it where it was made".to_owned(),
+        None => "replace it where it was issued".to_owned(),
     }
 }

@@ -1,4 +1,5 @@
-//! What commits have added. A repository's own configuration can make git run programs and fetch objects; none of that happens here.
+//! Reads the lines that git commits have added. A repository's own configuration can make git run programs and fetch
+//! objects, so both are disabled here.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -8,20 +9,20 @@ use std::process::{Command, Stdio};
 
 use super::files;
 
-/// How many are read unless the user says otherwise.
+/// The default number of commits to read.
 pub const COMMITS: u32 = 10_000;
 const BYTES_MAX: u64 = 2 << 20;
 
-/// No programs, little memory, and names as they are.
-const SETTINGS: &str = "core.fsmonitor=false log.showSignature=false log.follow=false core.quotePath=false \
+/// Git settings that run no programs, use little memory, and leave file names unquoted.
+const GIT_SETTINGS: &str = "core.fsmonitor=false log.showSignature=false log.follow=false core.quotePath=false \
     core.bigFileThreshold=1m core.deltaBaseCacheLimit=16m core.packedGitLimit=32m core.packedGitWindowSize=4m";
-const LOG: &str = "log --all --full-history --no-notes --no-color --encoding=UTF-8 --format=%x00%at%x20%h";
-/// A stash is a merge too.
-const MERGES: &str = "--root --diff-merges=first-parent";
-const PATCHES: &str = "-p -U0 --inter-hunk-context=0 --no-ext-diff --no-textconv --no-renames --no-color --full-index \
+const LOG_COMMAND: &str = "log --all --full-history --no-notes --no-color --encoding=UTF-8 --format=%x00%at%x20%h";
+/// The options that include the changes of merges. A stash is a merge too.
+const MERGE_OPTIONS: &str = "--root --diff-merges=first-parent";
+const PATCH_OPTIONS: &str = "-p -U0 --inter-hunk-context=0 --no-ext-diff --no-textconv --no-renames --no-color --full-index \
     --submodule=short --no-prefix --relative";
-/// Endings of files that are never text; repositories have thousands of them.
-const MEDIA: [&str; 12] = [
+/// The extensions of files that are never text. Repositories have thousands of them.
+const MEDIA_EXTENSIONS: [&str; 12] = [
     "png", "jpg", "jpeg", "gif", "webp", "ico", "woff", "woff2", "ttf", "mp3", "mp4", "wav",
 ];
 
@@ -31,7 +32,7 @@ pub(crate) struct Commit {
     pub(super) hash: String,
 }
 
-/// Lines that a commit has added in one place.
+/// A block of lines that a commit has added to one file.
 #[derive(Default)]
 pub struct Added {
     pub(super) commit: Commit,
@@ -41,7 +42,7 @@ pub struct Added {
     pub text: Vec<u8>,
 }
 
-/// How far git got.
+/// The outcome of reading a repository's history.
 pub struct Read {
     pub(super) commits: u32,
     /// The error that stopped the reading early, if any.
@@ -50,10 +51,10 @@ pub struct Read {
 
 /// Returns whether this directory is inside a git repository.
 pub fn is_within_one(folder: &Path) -> bool {
-    folder.ancestors().any(|above| above.join(".git").exists())
+    folder.ancestors().any(|ancestor| ancestor.join(".git").exists())
 }
 
-fn git(folder: &Path, words: &str) -> Command {
+fn git(folder: &Path, arguments: &str) -> Command {
     let mut git = Command::new("git");
     // A hook's variables would lead to another repository, and traces are files.
     for (name, _) in std::env::vars_os()
@@ -72,47 +73,47 @@ fn git(folder: &Path, words: &str) -> Command {
         .arg(folder)
         .args(["--no-pager", "--literal-pathspecs"])
         .stdin(Stdio::null());
-    git.args(SETTINGS.split(' ').flat_map(|one| ["-c", one]))
-        .args(words.split(' '));
+    git.args(GIT_SETTINGS.split(' ').flat_map(|setting| ["-c", setting]))
+        .args(arguments.split(' '));
     git
 }
 
-/// Whether git prints anything about a file, given by its real path.
-fn knows(file: &Path, words: &str) -> bool {
-    let told = file
+/// Returns whether a git command prints anything for a file, which is given by its real path.
+fn git_prints_anything(file: &Path, arguments: &str) -> bool {
+    let output = file
         .parent()
-        .and_then(|folder| git(folder, words).arg("--").arg(file).output().ok());
-    told.is_some_and(|told| !told.stdout.is_empty())
+        .and_then(|folder| git(folder, arguments).arg("--").arg(file).output().ok());
+    output.is_some_and(|output| !output.stdout.is_empty())
 }
 
 /// Returns whether git tracks this file.
 pub fn tracks(file: &Path) -> bool {
-    knows(file, "ls-files")
+    git_prints_anything(file, "ls-files")
 }
 
 /// Returns whether any commit has contained this file.
 pub fn ever_had(file: &Path) -> bool {
-    knows(file, &format!("{LOG} -n1"))
+    git_prints_anything(file, &format!("{LOG_COMMAND} -n1"))
 }
 
-/// Hands over all that the newest commits of all branches have added below a folder.
-pub fn read(folder: &Path, most: u32, take: impl FnMut(&Added)) -> Read {
-    let count = most.min(i32::MAX.cast_unsigned());
+/// Passes to `take` everything that the newest commits of all branches have added under a directory.
+pub fn read(folder: &Path, max_commits: u32, take: impl FnMut(&Added)) -> Read {
+    let count = max_commits.min(i32::MAX.cast_unsigned());
     read_patches(
         folder,
-        git(folder, &format!("{LOG} {MERGES} {PATCHES} -n{count} -- .")),
+        git(folder, &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count} -- .")),
         take,
     )
 }
 
-/// Hands over what the next commit would add. In a hook, `index` is the one that git has made for that commit.
+/// Passes the staged additions to `take`. In a hook, `index` is the index file that git has made for the commit.
 pub(super) fn read_staged(folder: &Path, index: Option<&Path>, take: impl FnMut(&Added)) -> Read {
-    let mut command = git(folder, &format!("diff --cached {PATCHES} -- ."));
+    let mut command = git(folder, &format!("diff --cached {PATCH_OPTIONS} -- ."));
     command.envs(index.map(|index| ("GIT_INDEX_FILE", index)));
     read_patches(folder, command, take)
 }
 
-/// Reads a version of a file that git shows no patch of: it is large, in UTF-16, or marked as binary.
+/// Reads a version of a file for which git shows no patch, because it is large, in UTF-16, or marked as binary.
 fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut(&Added)) -> io::Result<()> {
     let mut command = git(folder, &format!("cat-file blob {blob}"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -120,17 +121,17 @@ fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut
     let mut reader = BufReader::new(output.take(files::BYTES_MAX + 1));
     let is_text = !files::is_binary(reader.fill_buf()?);
     if is_text {
-        files::in_pieces(&mut reader, |bytes, line| {
+        files::for_each_chunk(&mut reader, |bytes, line| {
             (added.text, added.line) = (bytes.to_vec(), line);
             take(added);
         })?;
     }
-    let is_cut = reader.get_ref().limit() == 0;
-    // Git ends when nobody reads on.
+    let is_truncated = reader.get_ref().limit() == 0;
+    // Git exits when its output is closed.
     drop(reader);
     let has_failed = !child.wait()?.success();
     let reason = match () {
-        () if is_cut => files::TOO_LARGE,
+        () if is_truncated => files::TOO_LARGE,
         () if is_text && has_failed => "git cannot show it",
         () => return Ok(()),
     };
@@ -143,7 +144,7 @@ fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut
 
 fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added)) -> Read {
     let mut commits = 0;
-    let mut running = || {
+    let mut run_git = || {
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -154,7 +155,7 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
             .take()
             .zip(child.stderr.take())
             .ok_or(io::ErrorKind::BrokenPipe)?;
-        let why = std::thread::spawn(|| {
+        let fatal_message = std::thread::spawn(|| {
             BufReader::new(messages)
                 .lines()
                 .map_while(Result::ok)
@@ -165,7 +166,7 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
         match child.wait()? {
             status if status.success() => parsed,
             status => Err(io::Error::other(
-                why.join()
+                fatal_message.join()
                     .ok()
                     .flatten()
                     .unwrap_or(status.to_string())
@@ -173,11 +174,11 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
             )),
         }
     };
-    let failure = running().err();
+    let failure = run_git().err();
     Read { commits, failure }
 }
 
-/// Reads a name in a patch. Git puts unusual ones in quotes, with the escapes of C.
+/// Parses a file name in a patch. Git quotes unusual names, with the escapes of C.
 fn unquoted(name: &[u8]) -> PathBuf {
     let [b'"', quoted @ .., b'"'] = name.trim_ascii_end() else {
         return OsStr::from_bytes(name.trim_ascii_end()).into();
@@ -204,7 +205,7 @@ fn unquoted(name: &[u8]) -> PathBuf {
 
 fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
     let (mut blob, mut result) = (String::new(), Ok(()));
-    let (mut added, mut line, mut in_head) = (Added::default(), Vec::new(), false);
+    let (mut added, mut line, mut in_header) = (Added::default(), Vec::new(), false);
     loop {
         line.clear();
         patches.by_ref().take(BYTES_MAX).read_until(b'\n', &mut line)?;
@@ -215,7 +216,7 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
         }
         match line.as_slice() {
             [] => return result,
-            [b'i', b'n', b'd', b'e', b'x', b' ', rest @ ..] if in_head => {
+            [b'i', b'n', b'd', b'e', b'x', b' ', rest @ ..] if in_header => {
                 let new = rest.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
                 blob = new
                     .iter()
@@ -224,7 +225,7 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
                     .collect();
             }
             // `Binary files OLD and NEW differ`; a deleted file has a blob of zeros.
-            [b'B', ..] if in_head && blob.contains(|digit| digit != '0') => {
+            [b'B', ..] if in_header && blob.contains(|digit| digit != '0') => {
                 let names = String::from_utf8_lossy(&line);
                 let names = names
                     .trim_end()
@@ -233,9 +234,9 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
                 let same_name = || names.get(..names.len().saturating_sub(" and ".len()) / 2);
                 let name = names.strip_prefix("/dev/null and ").or_else(same_name).unwrap_or(names);
                 added.path = unquoted(name.as_bytes());
-                if !MEDIA
+                if !MEDIA_EXTENSIONS
                     .iter()
-                    .any(|ending| added.path.extension() == Some(OsStr::new(ending)))
+                    .any(|extension| added.path.extension() == Some(OsStr::new(extension)))
                 {
                     result = result.and(read_blob(folder, &blob, &mut added, take));
                     added.text.clear();
@@ -250,11 +251,11 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
                 };
                 *commits += 1;
             }
-            [b'd', b'i', b'f', b'f', ..] => in_head = true,
-            [b'+', b'+', b'+', b' ', name @ ..] if in_head => added.path = unquoted(name),
+            [b'd', b'i', b'f', b'f', ..] => in_header = true,
+            [b'+', b'+', b'+', b' ', name @ ..] if in_header => added.path = unquoted(name),
             [b'@', ..] => {
                 let number = |line: &str| line.split_once('+')?.1.split([',', ' ']).next()?.parse().ok();
-                (added.line, in_head) = (number(&String::from_utf8_lossy(&line)).unwrap_or(1), false);
+                (added.line, in_header) = (number(&String::from_utf8_lossy(&line)).unwrap_or(1), false);
             }
             [b'+', text @ ..] => added.text.extend_from_slice(text),
             _ => {}

@@ -45,8 +45,9 @@ pub const CLINE: &str = ".config/Code/User/globalStorage/saoudrizwan.claude-dev/
 /// Roo Code's list of MCP servers.
 pub const ROO_CODE: &str = ".config/Code/User/globalStorage/rooveterinaryinc.roo-cline/settings/mcp_settings.json";
 
-/// Files, and folders whose own files count.
-const PLACES: &str = "\
+/// The credential files and directories of common tools, relative to the home directory. Only a directory's direct
+/// children are scanned.
+const CREDENTIAL_PATHS: &str = "\
     .aws .aws/sso/cache .aws/cli/cache .azure .config/gcloud .boto .s3cfg .oci .config/doctl .config/hcloud .config/rclone .fly \
     .databrickscfg .terraformrc .terraform.d .pulumi .vault-token .docker .dockercfg .config/containers .kube .config/helm .ssh \
     .git-credentials .gitconfig .config/git .config/gh .config/hub .config/glab-cli .netrc .npmrc .yarnrc.yml .pypirc .config/pip \
@@ -56,8 +57,8 @@ const PLACES: &str = "\
     .env .profile .bashrc .bash_profile .zshrc .zshenv .zprofile .config/fish/config.fish \
     .bash_history .zsh_history .local/share/fish/fish_history .psql_history .mysql_history .python_history .node_repl_history";
 
-/// Those that exist.
-pub(super) fn within(home: &Path) -> BTreeSet<PathBuf> {
-    let all = PLACES.split(' ').chain(IN_HOMES).map(|name| home.join(name));
-    all.filter(|path| path.symlink_metadata().is_ok()).collect()
+/// Returns the known credential files and directories that exist in this home directory.
+pub(super) fn existing_in(home: &Path) -> BTreeSet<PathBuf> {
+    let paths = CREDENTIAL_PATHS.split(' ').chain(IN_HOMES).map(|name| home.join(name));
+    paths.filter(|path| path.symlink_metadata().is_ok()).collect()
 }

@@ -1,4 +1,5 @@
-//! `scan`: lists the keys that lie around. It opens no connection, writes no file, and keeps only digests of what it finds.
+//! `scan`: finds plaintext secrets in files and git history. It opens no connection, writes no file, and keeps only
+//! digests of the secrets.
 #![forbid(unsafe_code)]
 
 mod accepted;
@@ -46,39 +47,39 @@ pub struct Scan {
     check: bool,
 }
 
-/// The forms of the known APIs, and of the user's own.
+/// Builds the key detector for the built-in APIs and the user's own.
 pub fn forms(settings: &Settings) -> Result<Forms, Error> {
-    Forms::new(&settings.apis).map_err(|bad| local(format!("key_forms in the configuration: {bad}")))
+    Forms::new(&settings.apis).map_err(|error| local(format!("key_forms in the configuration: {error}")))
 }
 
 /// Scans, prints the findings, and returns the exit code.
 pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
-    let real = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
-    let (here, home) = (real(Path::new("."))?, home().and_then(|home| home.canonicalize().ok()));
-    let (input, named): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
-    let mut roots = named
+    let canonical = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
+    let (current_dir, home) = (canonical(Path::new("."))?, home().and_then(|home| home.canonicalize().ok()));
+    let (input, named_paths): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
+    let mut roots = named_paths
         .into_iter()
-        .map(|path| real(path))
+        .map(|path| canonical(path))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut known = home.as_deref().map(known_places::within).unwrap_or_default();
+    let mut known_paths = home.as_deref().map(known_places::existing_in).unwrap_or_default();
     match scan.paths.is_empty() {
-        true => roots.push(here.clone()),
-        false => known.retain(|path| roots.iter().any(|root| path.starts_with(root))),
+        true => roots.push(current_dir.clone()),
+        false => known_paths.retain(|path| roots.iter().any(|root| path.starts_with(root))),
     }
-    let findings = Findings::new(forms(settings)?, here.clone(), home);
+    let findings = Findings::new(forms(settings)?, current_dir.clone(), home);
     roots.iter().for_each(|root| findings.load_accepted(root));
     if scan.staged {
-        if !history::is_within_one(&here) {
-            return Err(local("this folder is in no repository of git").next("leave out --staged"));
+        if !history::is_within_one(&current_dir) {
+            return Err(local("this directory is not in a git repository").next("leave out --staged"));
         }
-        if !here.join(".git").exists() {
+        if !current_dir.join(".git").exists() {
             symbolon_cli_common::output::say(
                 "warning: staged files outside this folder are not read; run it in the repository's top folder",
             );
         }
         // A relative path stays as it is: git resolves it from the repository's top, wherever the hook has gone.
         let index = std::env::var_os("GIT_INDEX_FILE").map(PathBuf::from);
-        read_staged(&here, index.as_deref(), &findings);
+        read_staged(&current_dir, index.as_deref(), &findings);
         return exit_code(scan, &findings, settings);
     }
     if let Some(path) = input.first() {
@@ -89,7 +90,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         };
         files::read_all(std::io::stdin().lock(), source, &findings).map_err(|error| file(path, &error))?;
     }
-    for repository in files::read(&known, &roots, &settings.private, &findings)
+    for repository in files::read(&known_paths, &roots, &settings.private, &findings)
         .iter()
         .filter(|_| scan.commits > 0)
     {
@@ -104,7 +105,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
             };
             findings.search(&added.text, source, added.line);
         });
-        findings.has_read_history(repository, &read, scan.commits);
+        findings.record_history(repository, &read, scan.commits);
         if read.failure.is_none() {
             read_staged(repository, None, &findings);
         }
@@ -112,7 +113,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     exit_code(scan, &findings, settings)
 }
 
-/// Searches what is staged. The file in the folder may not have it any more.
+/// Searches the staged changes. The file in the working directory may no longer contain them.
 fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
     let read = history::read_staged(repository, index, |added| {
         let source = Source {
@@ -123,7 +124,7 @@ fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
         findings.search(&added.text, source, added.line);
     });
     if let Some(failure) = read.failure {
-        findings.could_not_read(&repository.join(".git/index"), &failure);
+        findings.report_unreadable(&repository.join(".git/index"), &failure);
     }
 }
 

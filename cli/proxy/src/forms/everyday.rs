@@ -1,45 +1,46 @@
-//! Tells settings from secrets. A `.env` file holds both, and masking `true` or `postgres` would damage any output.
+//! Distinguishes settings from secrets. A `.env` file holds both, and masking `true` or `postgres` would damage any
+//! output.
 
-/// Longer words are no names, but keys.
+/// The maximum length of an ordinary word. Anything longer is treated as a key.
 const WORD_BYTES_MAX: usize = 15;
 
-/// Longer numbers are no ports or amounts.
+/// The maximum length of an ordinary number, such as a port or an amount.
 const NUMBER_BYTES_MAX: usize = 9;
 
-/// The longest number in a name, and the longest unit after a number.
-const BESIDE_BYTES_MAX: usize = 3;
+/// The maximum length of a number within a name, and of a unit after a number.
+const AFFIX_BYTES_MAX: usize = 3;
 
-/// Whether a text consists of words and numbers, as the names of users, hosts, regions and files do. Keys and good passwords
-/// mix letters and digits.
+/// Returns whether a text consists of ordinary words and numbers, as the names of users, hosts, regions and files do.
+/// Keys and good passwords mix letters and digits.
 #[must_use]
 pub fn is_everyday(text: &[u8]) -> bool {
     text.split(|byte| b"-_./:@,+=*?&~% ".contains(byte)).all(is_word)
 }
 
-/// As [`is_everyday`], for a line of a longer text, such as `"type": "service_account",`.
+/// Works like [`is_everyday`], but for a line of a longer text, such as `"type": "service_account",`.
 pub(crate) fn is_everyday_line(text: &[u8]) -> bool {
     text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'+' && *byte < 0x80)
         .all(is_word)
 }
 
-/// A word such as `postgres`, `createdAt`, `node18` or `512Mi`: a number, or letters of which few are capitals within, with a
-/// short number or unit beside them.
+/// Returns whether this is an ordinary word such as `postgres`, `createdAt`, `node18` or `512Mi`. That is a number, or
+/// letters with few inner capitals, optionally next to a short number or unit.
 fn is_word(word: &[u8]) -> bool {
-    let digits = |byte: &u8| byte.is_ascii_digit();
-    let parts: Vec<&[u8]> = word.chunk_by(|one, next| digits(one) == digits(next)).collect();
-    let is_number = |part: &[u8]| part.iter().all(digits) && part.len() <= NUMBER_BYTES_MAX;
+    let is_digit = |byte: &u8| byte.is_ascii_digit();
+    let parts: Vec<&[u8]> = word.chunk_by(|first, next| is_digit(first) == is_digit(next)).collect();
+    let is_number = |part: &[u8]| part.iter().all(is_digit) && part.len() <= NUMBER_BYTES_MAX;
     let is_name = |part: &[u8]| {
         let capitals = part.iter().skip(1).filter(|byte| byte.is_ascii_uppercase()).count();
         part.iter().all(u8::is_ascii_alphabetic) && (capitals + 1 == part.len() || capitals <= part.len() / 4)
     };
-    let is_short = |part: &[u8]| part.len() <= BESIDE_BYTES_MAX && (is_number(part) || is_name(part));
+    let is_short = |part: &[u8]| part.len() <= AFFIX_BYTES_MAX && (is_number(part) || is_name(part));
     word.len() <= WORD_BYTES_MAX
         && match *parts {
             [] => true,
-            [one] => is_number(one) || is_name(one),
-            [one, two] => (is_name(one) && is_short(two)) || (is_number(one) && is_short(two)),
+            [first] => is_number(first) || is_name(first),
+            [first, second] => (is_name(first) && is_short(second)) || (is_number(first) && is_short(second)),
             // Such as `Xmx512m`.
-            [one, two, three] => is_name(one) && is_short(one) && is_short(two) && three.len() == 1,
+            [first, second, third] => is_name(first) && is_short(first) && is_short(second) && third.len() == 1,
             _ => false,
         }
 }

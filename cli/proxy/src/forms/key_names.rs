@@ -3,18 +3,18 @@
 /// Words for passwords, which may look like any value.
 pub(crate) const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 
-/// What a word at the end of a name says about the value.
+/// The conditions under which a word at the end of a name marks the value as a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// It is a key, even if the word is the end of a longer one (`GHTOKEN`).
+    /// The value is a key, even if the word is the end of a longer one (`GHTOKEN`).
     Suffix,
-    /// It is a key if the word stands alone (`API_KEY`, but not `HOTKEY`).
+    /// The value is a key if the word is separate (`API_KEY`, but not `HOTKEY`).
     Word,
-    /// It is a key if it also looks random.
+    /// The value is a key only if it also looks random.
     Weak,
 }
 
-/// Words for other keys.
+/// Words for keys other than passwords.
 pub(crate) const KEYS: [(&str, Hint); 13] = [
     ("apikey", Hint::Suffix),
     ("bearer", Hint::Suffix),
@@ -34,8 +34,8 @@ pub(crate) const KEYS: [(&str, Hint); 13] = [
 /// Returns whether a word, in lower case, ends like the name of a password or another key.
 #[must_use]
 pub fn may_mean_key(word: &str) -> bool {
-    let mut all = KEYS.iter().map(|(known, _)| *known).chain(PASSWORDS);
-    all.any(|known| word.ends_with(known) && (known != "pat" || word == known))
+    let mut key_words = KEYS.iter().map(|(key_word, _)| *key_word).chain(PASSWORDS);
+    key_words.any(|key_word| word.ends_with(key_word) && (key_word != "pat" || word == key_word))
 }
 
 /// Returns whether the last word of a name, in lower case, says that its value is a key, whatever that looks like.

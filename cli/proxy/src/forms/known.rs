@@ -1,120 +1,120 @@
-//! Keys that their own form gives away: a vendor's beginning, an address with a password, a private key.
+//! Finds keys that are recognizable by their format: a vendor's prefix, a URL with a password, or a private key.
 
 use std::collections::BTreeMap;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 
 use super::vendors::{Body, VENDORS};
-use super::{KeyMatch, Place, is_everyday, is_random, near, stands_in};
+use super::{KeyMatch, Place, is_everyday, is_random, slice_from, is_placeholder};
 use crate::apis::Apis;
 
-const ADDRESS: &str = "://";
-/// Azure's keys have this mark after 52 of their 84 characters.
-const AZURE: &str = "JQQJ9";
-const PRIVATE: &str = "PRIVATE KEY-----";
-/// Bytes of a key at most, and of a private key.
-const KEY_MAX: usize = 1_024;
-const PRIVATE_MAX: usize = 8_192;
+const URL_MARKER: &str = "://";
+/// The marker that Azure's keys have after 52 of their 84 characters.
+const AZURE_MARKER: &str = "JQQJ9";
+const PRIVATE_KEY_MARKER: &str = "PRIVATE KEY-----";
+/// The maximum size in bytes of a key, and of a private key.
+const KEY_BYTES_MAX: usize = 1_024;
+const PRIVATE_KEY_BYTES_MAX: usize = 8_192;
 
 #[derive(Debug)]
-struct Form {
+struct KeyFormat {
     api: String,
     body: Body,
     renew: Option<String>,
 }
 
-/// Finds keys.
+/// A detector that finds keys in text.
 #[derive(Debug)]
 pub struct Forms {
-    beginnings: AhoCorasick,
-    /// By beginning, the longest form first.
-    forms: BTreeMap<String, Vec<Form>>,
+    prefixes: AhoCorasick,
+    /// The key formats by prefix, longest format first.
+    forms: BTreeMap<String, Vec<KeyFormat>>,
 }
 
 impl Forms {
-    /// With the forms of these APIs.
+    /// Builds a detector for the key formats of these APIs and of the built-in vendors.
     ///
     /// # Errors
-    /// They are too many.
+    /// Fails if there are too many formats.
     pub fn new(apis: &Apis) -> Result<Self, BuildError> {
-        let of_apis = apis.entries().iter().flat_map(|(api, entry)| {
+        let api_formats = apis.entries().iter().flat_map(|(api, entry)| {
             entry
                 .key_forms
                 .iter()
-                .map(move |(before, letters)| (api.as_str(), before.as_str(), Body::AtLeast(*letters)))
+                .map(move |(prefix, length)| (api.as_str(), prefix.as_str(), Body::AtLeast(*length)))
         });
-        let mut forms = BTreeMap::<String, Vec<Form>>::new();
-        for (api, before, body) in of_apis
+        let mut forms = BTreeMap::<String, Vec<KeyFormat>>::new();
+        for (api, before, body) in api_formats
             .chain(VENDORS.iter().copied())
-            .filter(|(_, before, _)| !before.is_empty())
+            .filter(|(_, prefix, _)| !prefix.is_empty())
         {
             let renew = apis.entries().get(api).and_then(|entry| entry.renew.clone());
-            // Vendors change their lengths; a beginning of several words says enough.
-            let is_telling = before.matches(['-', '_']).count() > 1 || before.starts_with("xox");
-            let body = if is_telling {
+            // Vendors change their key lengths, and a prefix of several words is distinctive enough.
+            let is_distinctive = before.matches(['-', '_']).count() > 1 || before.starts_with("xox");
+            let body = if is_distinctive {
                 Body::AtLeast(body.len().min(24))
             } else {
                 body
             };
-            let same = forms.entry(before.to_owned()).or_default();
-            same.push(Form {
+            let same_prefix = forms.entry(before.to_owned()).or_default();
+            same_prefix.push(KeyFormat {
                 api: api.to_owned(),
                 body,
                 renew,
             });
-            same.sort_by_key(|form| std::cmp::Reverse(form.body.len()));
+            same_prefix.sort_by_key(|form| std::cmp::Reverse(form.body.len()));
         }
-        let beginnings = AhoCorasick::builder()
+        let prefixes = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::DFA))
             .match_kind(MatchKind::LeftmostLongest)
-            .build(forms.keys().map(String::as_str).chain([ADDRESS, PRIVATE, AZURE]))?;
-        Ok(Self { beginnings, forms })
+            .build(forms.keys().map(String::as_str).chain([URL_MARKER, PRIVATE_KEY_MARKER, AZURE_MARKER]))?;
+        Ok(Self { prefixes, forms })
     }
 
-    /// In their order, and none within another.
-    pub(super) fn by_form(&self, text: &str, place: Place) -> Vec<KeyMatch> {
-        let mut all: Vec<KeyMatch> = Vec::new();
-        for hit in self.beginnings.find_iter(text) {
-            let found = match text.get(hit.range()).unwrap_or_default() {
-                ADDRESS | PRIVATE if place == Place::Tests => None,
-                ADDRESS => password(text, hit.start(), place),
-                PRIVATE => private_key(text, hit.end(), place),
-                AZURE => azure_key(text, hit.start()),
-                before => self.key(text, hit.start(), before),
+    /// Returns the keys of known formats, in order and without overlaps.
+    pub(super) fn find_by_format(&self, text: &str, place: Place) -> Vec<KeyMatch> {
+        let mut keys: Vec<KeyMatch> = Vec::new();
+        for hit in self.prefixes.find_iter(text) {
+            let candidate = match text.get(hit.range()).unwrap_or_default() {
+                URL_MARKER | PRIVATE_KEY_MARKER if place == Place::Tests => None,
+                URL_MARKER => password(text, hit.start(), place),
+                PRIVATE_KEY_MARKER => private_key(text, hit.end(), place),
+                AZURE_MARKER => azure_key(text, hit.start()),
+                prefix => self.key(text, hit.start(), prefix),
             };
-            let Some(found) = found else { continue };
+            let Some(candidate) = candidate else { continue };
             // The password of an address may be a key of a known form.
-            all.pop_if(|last| last.at == found.at);
-            if all.last().is_none_or(|last| last.at.end <= found.at.start) {
-                all.push(found);
+            keys.pop_if(|last| last.at == candidate.at);
+            if keys.last().is_none_or(|last| last.at.end <= candidate.at.start) {
+                keys.push(candidate);
             }
         }
-        all
+        keys
     }
 
-    fn key(&self, text: &str, start: usize, before: &str) -> Option<KeyMatch> {
-        let ahead = text.get(..start)?;
+    fn key(&self, text: &str, start: usize, prefix: &str) -> Option<KeyMatch> {
+        let preceding = text.get(..start)?;
         let is_escape = ["\\n", "\\t", "%3D", "%20", ":-"]
             .iter()
-            .any(|end| ahead.ends_with(end));
-        if ahead.ends_with(|letter: char| letter.is_ascii_alphanumeric() || "-_+".contains(letter)) && !is_escape {
+            .any(|end| preceding.ends_with(end));
+        if preceding.ends_with(|letter: char| letter.is_ascii_alphanumeric() || "-_+".contains(letter)) && !is_escape {
             return None;
         }
-        let signs = match before.chars().last()? {
+        let symbols = match prefix.chars().last()? {
             '.' => "-_.",
             '/' | '=' => "-_/+",
             _ => "-_",
         };
-        let rest = near(text, start + before.len(), KEY_MAX);
+        let rest = slice_from(text, start + prefix.len(), KEY_BYTES_MAX);
         let body = rest
-            .split(|letter: char| !letter.is_ascii_alphanumeric() && !signs.contains(letter))
+            .split(|letter: char| !letter.is_ascii_alphanumeric() && !symbols.contains(letter))
             .next()?
             .trim_end_matches('.');
-        let form = self.forms.get(before)?.iter().find(|form| form.body.fits(body))?;
-        // So few letters also occur within base64.
-        let is_faint = before.len() <= 4 && before.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let is_within = body.len() > form.body.len()
-            || ahead.ends_with('/')
+        let form = self.forms.get(prefix)?.iter().find(|form| form.body.fits(body))?;
+        // Such a short prefix also occurs within base64.
+        let is_weak_prefix = prefix.len() <= 4 && prefix.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let is_embedded = body.len() > form.body.len()
+            || preceding.ends_with('/')
             || rest.get(body.len()..)?.starts_with(['+', '/', '=']);
         let is_words =
             5 * body.matches(['-', '_']).count() > body.len() || body.split(['-', '_']).all(|part| part.len() < 9);
@@ -123,24 +123,24 @@ impl Forms {
             "github" | "npm" if body.len() == 36 => has_checksum(body),
             _ => is_random(body) && !is_words,
         };
-        (fits && !(is_faint && is_within) && !stands_in(body)).then(|| KeyMatch {
+        (fits && !(is_weak_prefix && is_embedded) && !is_placeholder(body)).then(|| KeyMatch {
             // Ids since 2019 begin with a set bit, and the account's 40 bits follow.
             account: base32(body)
                 .filter(|bits| form.api == "aws" && bits >> 79 == 1)
                 .map(|bits| (bits >> 39) as u64 & 0xff_ffff_ffff),
             renew: form.renew.clone(),
-            ..KeyMatch::new(&form.api, start, (before, body))
+            ..KeyMatch::new(&form.api, start, (prefix, body))
         })
     }
 }
 
-/// The key whose mark is there.
+/// Returns the Azure key whose marker is at this offset.
 fn azure_key(text: &str, mark: usize) -> Option<KeyMatch> {
     let start = mark.checked_sub(52)?;
     let is_letter = |letter: char| letter.is_ascii_alphanumeric();
-    let key = near(text, start, KEY_MAX).split(|letter| !is_letter(letter)).next()?;
+    let key = slice_from(text, start, KEY_BYTES_MAX).split(|letter| !is_letter(letter)).next()?;
     let fits = (84..=88).contains(&key.len()) && !text.get(..start)?.ends_with(is_letter);
-    (fits && is_random(key) && !stands_in(key)).then(|| KeyMatch::new("azure", start, ("", key)))
+    (fits && is_random(key) && !is_placeholder(key)).then(|| KeyMatch::new("azure", start, ("", key)))
 }
 
 fn base32(text: &str) -> Option<u128> {
@@ -149,7 +149,7 @@ fn base32(text: &str) -> Option<u128> {
     })
 }
 
-/// Whether the last six letters are the CRC-32 of the others, in base 62.
+/// Returns whether the last six characters are the CRC-32 of the others, in base 62.
 fn has_checksum(body: &str) -> bool {
     const DIGITS: &str = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let ((random, sum), mut crc) = (body.split_at(body.len() - 6), flate2::Crc::new());
@@ -159,14 +159,14 @@ fn has_checksum(body: &str) -> bool {
         == Some(crc.sum().into())
 }
 
-/// The password of the address whose `://` is there.
-fn password(text: &str, at: usize, place: Place) -> Option<KeyMatch> {
+/// Returns the password of the URL whose `://` is at this offset.
+fn password(text: &str, offset: usize, place: Place) -> Option<KeyMatch> {
     let scheme = text
-        .get(..at)?
+        .get(..offset)?
         .rsplit(|letter: char| !letter.is_ascii_lowercase() && !"+2".contains(letter))
         .next()?;
-    let start = at + ADDRESS.len();
-    let authority = near(text, start, KEY_MAX)
+    let start = offset + URL_MARKER.len();
+    let authority = slice_from(text, start, KEY_BYTES_MAX)
         .split(|letter: char| letter.is_whitespace() || "/\"'`<>\\".contains(letter))
         .next()?;
     let (login, host) = authority.rsplit_once('@')?;
@@ -174,7 +174,7 @@ fn password(text: &str, at: usize, place: Place) -> Option<KeyMatch> {
     let is_local = host.is_empty()
         || ["localhost", "127.", "0.0.0.0", "[::1]"]
             .iter()
-            .any(|own| host.starts_with(own));
+            .any(|prefix| host.starts_with(prefix));
     let is_real = match is_everyday(password.as_bytes()) {
         true => place >= Place::Logins && host.contains('.') && !["", "password", "pass"].contains(&password),
         // Manuals write `user[:password]@host`.
@@ -187,25 +187,26 @@ fn password(text: &str, at: usize, place: Place) -> Option<KeyMatch> {
         }
     };
     let is_address = (2..=20).contains(&scheme.len()) && !is_local;
-    (is_address && is_real && !stands_in(password))
+    (is_address && is_real && !is_placeholder(password))
         .then(|| KeyMatch::new(&format!("{scheme} login"), start + user.len() + 1, ("", password)))
 }
 
-/// The private key whose first line ends there, unless it has a passphrase or is a sample within source code.
+/// Returns the private key whose first line ends at this offset, unless it has a passphrase or is a sample in source
+/// code.
 fn private_key(text: &str, from: usize, place: Place) -> Option<KeyMatch> {
-    /// `openssh-key-v1`, with the cipher `none`.
-    const OPEN: &str = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU";
+    /// The base64 of the `openssh-key-v1` header with the cipher `none`.
+    const UNENCRYPTED_OPENSSH: &str = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU";
     let (_, label) = text
         .get(text.floor_char_boundary(from.saturating_sub(40))..from)?
         .rsplit_once("-----BEGIN ")?;
-    let (body, _) = near(text, from, PRIVATE_MAX).split_once("-----END ")?;
+    let (body, _) = slice_from(text, from, PRIVATE_KEY_BYTES_MAX).split_once("-----END ")?;
     let is_file = ["-----BEGIN ", "Bag Attributes"]
         .iter()
         .any(|begin| text.trim_start().starts_with(begin));
-    let is_locked = label.starts_with("ENCRYPTED")
+    let is_encrypted = label.starts_with("ENCRYPTED")
         || body.contains("ENCRYPTED")
-        || label.starts_with("OPENSSH") && !body.contains(OPEN);
-    ((is_file || place >= Place::Settings) && !is_locked && body.len() >= 64 && !body.contains("...")).then(|| {
+        || label.starts_with("OPENSSH") && !body.contains(UNENCRYPTED_OPENSSH);
+    ((is_file || place >= Place::Settings) && !is_encrypted && body.len() >= 64 && !body.contains("...")).then(|| {
         KeyMatch {
             at: from..from + body.len(),
             kind: "private key".to_owned(),

@@ -1,4 +1,4 @@
-//! What keys look like: for `scan` and `import --move`, for `mcp import`, and for masking.
+//! Recognizes keys in text, for `scan`, `import --move`, `mcp import` and masking.
 
 pub(crate) mod everyday;
 pub mod key_names;
@@ -14,69 +14,69 @@ pub use everyday::is_everyday;
 pub use known::Forms;
 pub use place::Place;
 
-/// Comments with which people say that a line holds no key.
-const ALLOWED: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
-/// Of a shorter key, even the last letters would tell too much.
-const TAIL_FROM: usize = 16;
+/// The comments that mark a line as a false positive.
+const ALLOW_COMMENTS: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
+/// The minimum length of a key whose last characters are shown. They would reveal too much of a shorter key.
+const TAIL_KEY_BYTES_MIN: usize = 16;
 
-/// A key in a text.
+/// A key that was found in a text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyMatch {
-    /// Where it is, in bytes.
+    /// The byte range of the key in the text.
     pub at: Range<usize>,
-    /// Its API, the scheme of its address, or the name of its setting.
+    /// The kind of key: its API, the scheme of its URL, or the name of its setting.
     pub kind: String,
-    /// Its known beginning and at most four letters.
+    /// The key's known prefix and at most its last four characters, for display.
     pub shown: String,
-    /// The account that it names.
+    /// The AWS account number that the key encodes.
     pub account: Option<u64>,
-    /// Where its vendor makes a new one.
+    /// The web page on which the vendor issues a new key.
     pub renew: Option<String>,
 }
 
 impl KeyMatch {
-    fn new(kind: &str, start: usize, (known, secret): (&str, &str)) -> Self {
-        let tail = (secret.len() >= TAIL_FROM)
+    fn new(kind: &str, start: usize, (prefix, secret): (&str, &str)) -> Self {
+        let tail = (secret.len() >= TAIL_KEY_BYTES_MIN)
             .then(|| secret.get(secret.len() - 4..))
             .flatten();
         Self {
-            at: start..start + known.len() + secret.len(),
+            at: start..start + prefix.len() + secret.len(),
             kind: kind.to_owned(),
-            shown: tail.map(|tail| format!("{known}…{tail}")).unwrap_or_default(),
+            shown: tail.map(|tail| format!("{prefix}…{tail}")).unwrap_or_default(),
             ..Self::default()
         }
     }
 }
 
 impl Forms {
-    /// The keys in a text, in their order.
+    /// Returns the keys in a text, in order.
     #[must_use]
     pub fn find(&self, text: &str, place: Place) -> Vec<KeyMatch> {
-        // Symbolon's own identities are where they belong.
+        // Symbolon's own identity files are not findings.
         if text.starts_with("version = ") && text.contains("\nname = \"spiffe://") {
             return Vec::new();
         }
-        let mut all = self.by_form(text, place);
+        let mut keys = self.find_by_format(text, place);
         let mut named = settings::by_name(text, place);
-        named.retain(|one| {
-            let next = all.get(all.partition_point(|known| known.at.end <= one.at.start));
-            next.is_none_or(|known| known.at.start >= one.at.end)
+        named.retain(|key| {
+            let next = keys.get(keys.partition_point(|other| other.at.end <= key.at.start));
+            next.is_none_or(|other| other.at.start >= key.at.end)
         });
-        all.extend(named);
-        all.sort_by_key(|one| one.at.start);
-        all.retain(|one| {
-            let behind = near(text, one.at.end, 200).lines().next().unwrap_or_default();
-            !ALLOWED.iter().any(|mark| behind.contains(mark)) && !is_for_browsers(text, one)
+        keys.extend(named);
+        keys.sort_by_key(|key| key.at.start);
+        keys.retain(|key| {
+            let rest_of_line = slice_from(text, key.at.end, 200).lines().next().unwrap_or_default();
+            !ALLOW_COMMENTS.iter().any(|mark| rest_of_line.contains(mark)) && !is_for_browsers(text, key)
         });
-        all
+        keys
     }
 
-    /// A file's name or a program's message, with keys of known forms cut short.
+    /// Abbreviates the keys of known formats in a text, such as a file name or a program's message.
     #[must_use]
     pub fn without_keys(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for one in self.by_form(&text, Place::Logins).into_iter().rev() {
-            text.replace_range(one.at, &one.shown);
+        for key in self.find_by_format(&text, Place::Logins).into_iter().rev() {
+            text.replace_range(key.at, &key.shown);
         }
         text
     }
@@ -98,34 +98,34 @@ fn is_for_browsers(text: &str, key: &KeyMatch) -> bool {
         .iter()
         .any(|prefix| name.contains(prefix));
     is_published && (name.contains("FIREBASE") || name.contains("MAPS"))
-        || name.contains("APIKEY") && near(text, key.at.end, 40).contains("authDomain")
+        || name.contains("APIKEY") && slice_from(text, key.at.end, 40).contains("authDomain")
 }
 
-/// At most so many bytes from there on: a file may be one long line.
-fn near(text: &str, from: usize, bytes: usize) -> &str {
+/// Returns at most `bytes` bytes of the text from an offset. The limit matters because a file may be one long line.
+fn slice_from(text: &str, from: usize, bytes: usize) -> &str {
     text.get(from..text.floor_char_boundary(from + bytes))
         .unwrap_or_default()
 }
 
-/// Whether a text mixes digits, small letters and capitals more than names do.
+/// Returns whether a text mixes digits, lower-case letters and capitals more than names do.
 fn is_random(text: &str) -> bool {
     let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
-    let (small, capitals) = (count(u8::is_ascii_lowercase), count(u8::is_ascii_uppercase));
-    let turns = text.as_bytes().array_windows().filter(|[one, next]| {
-        one.is_ascii_alphanumeric() && next.is_ascii_alphanumeric() && one.is_ascii_digit() != next.is_ascii_digit()
+    let (lowercase, capitals) = (count(u8::is_ascii_lowercase), count(u8::is_ascii_uppercase));
+    let transitions = text.as_bytes().array_windows().filter(|[previous, next]| {
+        previous.is_ascii_alphanumeric() && next.is_ascii_alphanumeric() && previous.is_ascii_digit() != next.is_ascii_digit()
     });
-    // Most letters of `DBSubnetGroups` stand in words.
+    // Most letters of a name such as `DBSubnetGroups` are part of words.
     let words = text
         .split(|letter: char| !letter.is_ascii_lowercase())
         .filter(|run| run.len() >= 3 && run.contains(['a', 'e', 'i', 'o', 'u']));
     let is_name = count(u8::is_ascii_digit) == 0 && 2 * words.map(str::len).sum::<usize>() >= text.len();
-    let mixes = turns.count() >= 3 || 4 * small.min(capitals) >= (small + capitals).max(8) && !is_name;
+    let mixes = transitions.count() >= 3 || 4 * lowercase.min(capitals) >= (lowercase + capitals).max(8) && !is_name;
     mixes && !is_everyday(text.as_bytes())
 }
 
-/// Whether it only stands for a key: in a manual, in a template, or as our placeholder or reference.
-fn stands_in(text: &str) -> bool {
-    const WORDS: [&str; 14] = [
+/// Returns whether the text only stands for a key: a sample in a manual or template, or our placeholder or reference.
+fn is_placeholder(text: &str) -> bool {
+    const PLACEHOLDER_WORDS: [&str; 14] = [
         "exampl",
         "symbolon",
         "xxxxx",
@@ -141,8 +141,8 @@ fn stands_in(text: &str) -> bool {
         "your-",
         "{{",
     ];
-    // Encrypted, or kept elsewhere.
-    const BEGINS: [&str; 13] = [
+    // These prefixes mark values that are encrypted or stored elsewhere.
+    const REFERENCE_PREFIXES: [&str; 13] = [
         "enc[",
         "enc(",
         "encrypted:",
@@ -157,9 +157,9 @@ fn stands_in(text: &str) -> bool {
         "{",
         "`",
     ];
-    let small = text.to_ascii_lowercase();
-    WORDS.iter().any(|word| small.contains(word))
-        || BEGINS.iter().any(|word| small.starts_with(word))
+    let lowercase = text.to_ascii_lowercase();
+    PLACEHOLDER_WORDS.iter().any(|word| lowercase.contains(word))
+        || REFERENCE_PREFIXES.iter().any(|word| lowercase.starts_with(word))
         || named::is_reference(text)
         || named::is_sample(text)
         || text.strip_prefix('$').is_some_and(|name| is_everyday(name.as_bytes()))

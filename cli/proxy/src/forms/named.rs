@@ -1,4 +1,5 @@
-//! Whether a variable may hold a key. In doubt it does: moving a setting into the cluster does no harm.
+//! Decides whether a variable may hold a key. When in doubt it does, because moving a setting into the cluster does no
+//! harm.
 
 use std::ops::Range;
 
@@ -6,60 +7,61 @@ use super::is_everyday;
 use super::key_names::{PASSWORDS, means_key};
 use crate::apis::Apis;
 
-/// What stands behind the name of a password if the variable is about it, and does not hold it.
-const ABOUT: [&str; 12] = [
+/// Name suffixes that show that a variable describes a password instead of holding one, as in `PASSWORD_FILE`.
+const DESCRIPTIVE_SUFFIXES: [&str; 12] = [
     "file", "path", "url", "name", "length", "policy", "command", "cmd", "field", "column", "store", "hash",
 ];
 
-/// So many letters and digits without a pause are a key; the ids of teams and channels are shorter.
+/// The length from which an unbroken run of letters and digits counts as a key. Ids of teams and channels are shorter.
 pub const KEY_LETTERS: usize = 20;
 
-/// Whether a variable is more than a setting.
+/// Returns whether a variable may hold a key instead of a plain setting.
 #[must_use]
 pub fn holds_key(name: &str, value: &str, apis: &Apis) -> bool {
     let is_path = value.starts_with(['/', '~', '.']);
     let mut parts = value.split(|letter: char| !letter.is_ascii_alphanumeric());
     let is_long = parts.any(|part| part.len() >= KEY_LETTERS && !is_everyday(part.as_bytes()));
-    let mut within = pairs(value).filter_map(|(name, place)| Some((name, value.get(place)?)));
+    let mut nested = pairs(value).filter_map(|(name, range)| Some((name, value.get(range)?)));
     is_named(name, value)
         || is_key(value, apis)
         || (is_long && !is_path)
-        || within.any(|(name, value)| is_named(name, value))
+        || nested.any(|(name, value)| is_named(name, value))
 }
 
-/// Whether it only says where a key belongs, as manuals do.
+/// Returns whether the value is a sample that only shows where a key belongs, as in manuals.
 pub(super) fn is_sample(value: &str) -> bool {
     let value = value.to_ascii_lowercase();
     value.starts_with('<') && value.ends_with('>')
         || ["your-", "your_", "your "].iter().any(|word| value.starts_with(word))
 }
 
-/// Whether the client fills in a variable of its own, so that the file has no key: `${NAME}`, `$NAME`, `{env:NAME}`, `%NAME%`.
+/// Returns whether the value refers to a variable that the client expands, so that the file has no key: `${NAME}`,
+/// `$NAME`, `{env:NAME}` or `%NAME%`.
 #[must_use]
 pub fn is_reference(value: &str) -> bool {
     let is_name = |name: &str| {
         let letter = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
         name.len() > 1 && name.bytes().all(letter) && !name.starts_with(|first: char| first.is_ascii_digit())
     };
-    // Perhaps behind `Bearer `.
+    // The reference may follow `Bearer `.
     let last = value.rsplit(' ').next().unwrap_or_default();
     let between = |before, after| last.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-    let whole = [("$", ""), ("%", "%"), ("$env:", "")];
+    let delimiters = [("$", ""), ("%", "%"), ("$env:", "")];
     ["${", "{env:", "{file:"].iter().any(|mark| value.contains(mark))
-        || whole
+        || delimiters
             .iter()
             .any(|(before, after)| between(before, after).is_some_and(is_name))
 }
 
-/// Whether the name is that of a password, also of one for a place, such as `DB_PASSWORD_PROD`.
+/// Returns whether the name is that of a password, even with a suffix as in `DB_PASSWORD_PROD`.
 fn is_password(name: &str) -> bool {
     let mut parts = name.split(['_', '-']).rev();
     parts.next().is_some_and(|last| {
-        PASSWORDS.contains(&last) || !ABOUT.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
+        PASSWORDS.contains(&last) || !DESCRIPTIVE_SUFFIXES.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
     })
 }
 
-/// Whether the name says that this value is a key.
+/// Returns whether the name marks this value as a key.
 #[must_use]
 pub fn is_named(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase();
@@ -72,16 +74,16 @@ pub fn is_named(name: &str, value: &str) -> bool {
         .rsplit(['_', '-'])
         .next()
         .unwrap_or_default();
-    let named = means_key(last);
+    let is_key_name = means_key(last);
     // Such as NUM_TOKEN=4096, USE_API_KEY=true and SSH_KEY=~/.ssh/id. The client fills in `${…}`, so the file has no key.
     let is_setting = ["", "true", "false"].contains(&value)
         || value.parse::<u32>().is_ok()
         || is_reference(value)
         || is_sample(value);
-    named && !is_setting && !value.starts_with(['/', '~', '.', '-'])
+    is_key_name && !is_setting && !value.starts_with(['/', '~', '.', '-'])
 }
 
-/// Names with their values in an address, a line for a shell, or JSON.
+/// Returns the names in a URL, a shell line or JSON, each with the byte range of its value.
 pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
     word.char_indices().filter_map(move |(at, mark)| {
         let (before, after) = (word.get(..at)?, word.get(at + 1..)?);
@@ -101,7 +103,7 @@ pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
     })
 }
 
-/// Whether a text looks like the key of a known API, is an address with a password, or a header field with a login.
+/// Returns whether a text looks like the key of a known API, a URL with a password, or a header field with credentials.
 #[must_use]
 pub fn is_key(text: &str, apis: &Apis) -> bool {
     if is_reference(text) || is_sample(text) {
@@ -121,5 +123,5 @@ pub fn is_key(text: &str, apis: &Apis) -> bool {
     let mut forms = services.flat_map(|service| service.key_forms);
     has_password
         || has_login
-        || forms.any(|(before, _)| !before.is_empty() && text.starts_with(&before) && !is_everyday(text.as_bytes()))
+        || forms.any(|(prefix, _)| !prefix.is_empty() && text.starts_with(&prefix) && !is_everyday(text.as_bytes()))
 }

@@ -1,4 +1,4 @@
-//! Keys that only the name of their setting gives away, such as `DB_PASSWORD=…` or `"apiKey": "…"`.
+//! Finds keys that are recognizable only by the name of their setting, such as `DB_PASSWORD=…` or `"apiKey": "…"`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,10 +6,10 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
 use super::key_names::{PASSWORDS, may_mean_key};
-use super::{KeyMatch, Place, is_everyday, is_random, near, stands_in};
+use super::{KeyMatch, Place, is_everyday, is_random, slice_from, is_placeholder};
 
-/// With these, a name means something else.
-const OTHERS: [&str; 21] = [
+/// Words that show that a name does not refer to a secret.
+const NON_SECRET_WORDS: [&str; 21] = [
     "public",
     "pubkey",
     "publishable",
@@ -32,17 +32,17 @@ const OTHERS: [&str; 21] = [
     "proxypass",
     "cgipass",
 ];
-/// Names may end with the stage that they are for.
+/// The deployment stages with which a name may end.
 const STAGES: [&str; 6] = ["prod", "production", "dev", "staging", "live", "old"];
-const NOTHING: [&str; 10] = [
+const NON_SECRET_VALUES: [&str; 10] = [
     "true", "false", "null", "none", "yes", "off", "nil", "password", "secret", "required",
 ];
-const NAME_MAX: usize = 64;
-const VALUE_MAX: usize = 8_192;
+const NAME_BYTES_MAX: usize = 64;
+const VALUE_BYTES_MAX: usize = 8_192;
 
 pub(super) fn by_name(text: &str, place: Place) -> Vec<KeyMatch> {
     let start = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
-    let found = |name: &str, value: &str| KeyMatch::new(name, start(value), ("", value));
+    let to_match = |name: &str, value: &str| KeyMatch::new(name, start(value), ("", value));
     match place {
         Place::Tests | Place::Code => Vec::new(),
         Place::Pgpass => {
@@ -51,39 +51,39 @@ pub(super) fn by_name(text: &str, place: Place) -> Vec<KeyMatch> {
                 .filter(|line| !line.starts_with('#'))
                 .filter_map(|line| line.splitn(5, ':').nth(4));
             passwords
-                .filter(|one| !one.is_empty())
-                .map(|one| found("postgres login", one))
+                .filter(|password| !password.is_empty())
+                .map(|password| to_match("postgres login", password))
                 .collect()
         }
         Place::Settings | Place::Logins => {
             let mut end = 0;
             let names = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != '-');
-            let one = |name: &str| {
-                let (at, is_password) = (start(name), meaning(name)?);
+            let match_setting = |name: &str| {
+                let (at, is_password) = (start(name), classify_name(name)?);
                 let value = value(
                     text.get(..at).filter(|_| at >= end)?,
                     name,
-                    near(text, at + name.len(), VALUE_MAX),
+                    slice_from(text, at + name.len(), VALUE_BYTES_MAX),
                 )?;
                 let value = fallback(value).unwrap_or(value);
                 is_key(value, is_password, place).then(|| {
                     end = start(value) + value.len();
                     // What looks like a name may be the beginning of another key.
                     let is_plain = name.split(['_', '-']).all(|part| !is_random(part));
-                    found(if is_plain { name.trim_start_matches('-') } else { "key" }, value)
+                    to_match(if is_plain { name.trim_start_matches('-') } else { "key" }, value)
                 })
             };
             names
-                .filter(|name| (3..=NAME_MAX).contains(&name.len()))
-                .filter_map(one)
+                .filter(|name| (3..=NAME_BYTES_MAX).contains(&name.len()))
+                .filter_map(match_setting)
                 .collect()
         }
     }
 }
 
-/// Whether it is the name of a password, or of another key; `None` if of neither.
-fn meaning(name: &str) -> Option<bool> {
-    let (mut letters, mut length) = ([0; NAME_MAX], 0);
+/// Returns `Some(true)` for the name of a password, `Some(false)` for the name of another key, and otherwise `None`.
+fn classify_name(name: &str) -> Option<bool> {
+    let (mut letters, mut length) = ([0; NAME_BYTES_MAX], 0);
     for (letter, byte) in letters.iter_mut().zip(name.bytes().filter(u8::is_ascii_alphabetic)) {
         (*letter, length) = (byte.to_ascii_lowercase(), length + 1);
     }
@@ -95,10 +95,11 @@ fn meaning(name: &str) -> Option<bool> {
     let ends = |words: &[&str]| words.iter().any(|word| plain.ends_with(word));
     // Maps and caches have a `key` too.
     let is_named = may_mean_key(plain) && (plain != "key" || name == "KEY");
-    (is_named && !OTHERS.iter().any(|word| plain.contains(word))).then(|| ends(&PASSWORDS))
+    (is_named && !NON_SECRET_WORDS.iter().any(|word| plain.contains(word))).then(|| ends(&PASSWORDS))
 }
 
-/// The value behind a name: of `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, and of the pairs of `.netrc` and Kubernetes.
+/// Returns the value after a name, in `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, or the pairs of `.netrc` and
+/// Kubernetes.
 fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
     if before.ends_with('<') {
         return after
@@ -142,7 +143,7 @@ fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
     }
 }
 
-/// Of `${NAME:-otherwise}`, unless that is a plain word.
+/// Returns the default value in `${NAME:-otherwise}`, unless it is a plain word.
 fn fallback(value: &str) -> Option<&str> {
     let (_, otherwise) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
     (!is_everyday(otherwise.as_bytes())).then_some(otherwise)
@@ -169,8 +170,8 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
     if is_path
         || is_sealed
         || is_hash
-        || stands_in(value)
-        || NOTHING.contains(&value.to_ascii_lowercase().as_str())
+        || is_placeholder(value)
+        || NON_SECRET_VALUES.contains(&value.to_ascii_lowercase().as_str())
         || has_expired(value)
     {
         return false;
@@ -190,9 +191,9 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
     }
 }
 
-/// Whether it is a JWT whose end has come.
+/// Returns whether the value is a JWT that has expired.
 fn has_expired(value: &str) -> bool {
-    let end_s = || {
+    let expiry_s = || {
         let claims = BASE64_URL_SAFE_NO_PAD
             .decode(value.strip_prefix("eyJ")?.split('.').nth(1)?)
             .ok()?;
@@ -201,9 +202,9 @@ fn has_expired(value: &str) -> bool {
             .get("exp")?
             .as_u64()
     };
-    end_s().is_some_and(|end_s| {
+    expiry_s().is_some_and(|expiry_s| {
         SystemTime::now()
             .duration_since(UNIX_EPOCH)
-            .is_ok_and(|now| now.as_secs() > end_s)
+            .is_ok_and(|now| now.as_secs() > expiry_s)
     })
 }

@@ -1,22 +1,22 @@
-//! The forms of vendors' keys, beside those in `apis.toml`, which also shape the proxy's placeholders.
+//! The key formats of vendors, in addition to those in `apis.toml`, which also shape the proxy's placeholders.
 
 use Body::{AtLeast, Exactly, Groups, Hex};
 
-/// What follows a key's prefix. A short prefix also begins names in source code, so it needs an exact form.
+/// The format of a key after its prefix. A short prefix also starts names in source code, so it needs an exact format.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Body {
-    /// So many characters or more.
+    /// At least this many characters.
     AtLeast(usize),
-    /// So many characters.
+    /// Exactly this many characters.
     Exactly(usize),
-    /// So many hexadecimal digits.
+    /// Exactly this many hexadecimal digits.
     Hex(usize),
-    /// Groups of so many letters and digits, with `_` between them.
+    /// Groups of letters and digits with these lengths, separated by `_`.
     Groups(&'static [usize]),
 }
 
 impl Body {
-    /// Returns its shortest length.
+    /// Returns the minimum length of a body in this format.
     pub(super) fn len(self) -> usize {
         match self {
             AtLeast(length) | Exactly(length) | Hex(length) => length,
@@ -34,7 +34,7 @@ impl Body {
     }
 }
 
-/// Vendor, prefix and body.
+/// The known key formats, each as vendor, prefix and body.
 pub(super) const VENDORS: &[(&str, &str, Body)] = &[
     ("1password", "ops_eyJ", AtLeast(200)),
     ("age", "AGE-SECRET-KEY-", AtLeast(59)),

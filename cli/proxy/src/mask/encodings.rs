@@ -1,25 +1,25 @@
-//! Undoes the encodings in which programs print a value, byte by byte.
+//! Decodes, byte by byte, the encodings in which programs print a value.
 
 /// One encoding of a value. Each view reads the whole stream as if all of it were encoded this way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum View {
     /// No encoding.
     Plain,
-    /// With backslashes: JSON, the `repr` of Python, `printf %q` of a shell.
+    /// Backslash escapes, as in JSON, Python's `repr`, or a shell's `printf %q`.
     Escaped,
-    /// With percent signs: URLs and forms. A space and `+` count as the same.
+    /// Percent-encoding, as in URLs and forms. A space and `+` count as the same.
     Percent,
-    /// Base64 in either alphabet, also with line breaks.
+    /// Base64 in either alphabet, with or without line breaks.
     Base64,
-    /// Hex in either case, also with line breaks.
+    /// Hex in either case, with or without line breaks.
     Hex,
 }
 
 impl View {
     pub(super) const ALL: [Self; 5] = [Self::Plain, Self::Escaped, Self::Percent, Self::Base64, Self::Hex];
 
-    /// The normal form of a byte that is not part of an escape. `None`: the byte is skipped.
-    pub(super) fn normal(self, byte: u8) -> Option<u8> {
+    /// Returns the normal form of a byte that is not part of an escape, or `None` if the byte is skipped.
+    pub(super) fn normalize(self, byte: u8) -> Option<u8> {
         match (self, byte) {
             (Self::Percent, b' ') => Some(b'+'),
             (Self::Base64 | Self::Hex, b'\r' | b'\n') => None,
@@ -30,7 +30,7 @@ impl View {
         }
     }
 
-    /// Whether an escape begins with this byte.
+    /// Returns whether an escape starts with this byte.
     pub(super) fn escapes(self, byte: u8) -> bool {
         matches!((self, byte), (Self::Escaped, b'\\') | (Self::Percent, b'%'))
     }
@@ -39,21 +39,21 @@ impl View {
 /// Maximum length of an escape in bytes.
 const ESCAPE_BYTES_MAX: usize = 12;
 
-/// What the bytes of a possible escape mean.
+/// The result of parsing a possible escape.
 enum Escape {
     /// The escape is not complete yet.
-    More,
-    /// The escape stands for these bytes, of which the number is given.
+    Incomplete,
+    /// The decoded bytes, and how many of them are used.
     Bytes([u8; 4], usize),
     /// This is not an escape.
-    Not,
+    Invalid,
 }
 
-/// Reads a stream through a view.
+/// A decoder that reads a stream in one encoding.
 #[derive(Debug)]
 pub(super) struct Reader {
     view: View,
-    /// An escape that has begun.
+    /// The bytes of an incomplete escape.
     pending: Vec<u8>,
 }
 
@@ -65,16 +65,16 @@ impl Reader {
         }
     }
 
-    /// Whether it waits for the rest of an escape.
+    /// Returns whether the decoder is waiting for the rest of an escape.
     pub(super) fn is_waiting(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Takes the byte at `at`. Calls `told` with each decoded byte and the position at which its encoding begins.
-    pub(super) fn read(&mut self, byte: u8, at: u64, told: &mut impl FnMut(u8, u64)) {
+    /// Takes the byte at `at`. Calls `emit` with each decoded byte and the position at which its encoding begins.
+    pub(super) fn read(&mut self, byte: u8, at: u64, emit: &mut impl FnMut(u8, u64)) {
         if self.pending.is_empty() && !self.view.escapes(byte) {
-            if let Some(byte) = self.view.normal(byte) {
-                told(byte, at);
+            if let Some(byte) = self.view.normalize(byte) {
+                emit(byte, at);
             }
             return;
         }
@@ -85,22 +85,22 @@ impl Reader {
             _ => backslash(&self.pending),
         };
         match escape {
-            Escape::More => {}
+            Escape::Incomplete => {}
             Escape::Bytes(bytes, length) => {
                 self.pending.clear();
                 for byte in bytes.iter().take(length) {
-                    told(self.view.normal(*byte).unwrap_or(*byte), from);
+                    emit(self.view.normalize(*byte).unwrap_or(*byte), from);
                 }
             }
-            Escape::Not => {
+            Escape::Invalid => {
                 // The first byte is literal; another escape may begin in the rest.
                 let pending = std::mem::take(&mut self.pending);
                 let mut rest = pending.iter().zip(from..);
                 if let Some((first, from)) = rest.next() {
-                    told(*first, from);
+                    emit(*first, from);
                 }
                 for (byte, at) in rest {
-                    self.read(*byte, at, told);
+                    self.read(*byte, at, emit);
                 }
             }
         }
@@ -109,63 +109,63 @@ impl Reader {
 
 fn percent(escape: &[u8]) -> Escape {
     match escape {
-        [_] => Escape::More,
+        [_] => Escape::Incomplete,
         [_, digits @ ..] => hexadecimal(digits, 2, 0),
-        [] => Escape::Not,
+        [] => Escape::Invalid,
     }
 }
 
 fn backslash(escape: &[u8]) -> Escape {
-    let one = |byte| Escape::Bytes([byte, 0, 0, 0], 1);
+    let single_byte = |byte| Escape::Bytes([byte, 0, 0, 0], 1);
     match escape {
-        [_] => Escape::More,
+        [_] => Escape::Incomplete,
         [_, b'x', digits @ ..] => hexadecimal(digits, 2, 0),
         [_, b'u', digits @ ..] if digits.len() <= 4 => match hexadecimal(digits, 4, 0) {
             // This may be the first half of a character beyond U+FFFF; the second half decides.
-            Escape::Not if digits.len() == 4 && digits.iter().all(u8::is_ascii_hexdigit) => Escape::More,
+            Escape::Invalid if digits.len() == 4 && digits.iter().all(u8::is_ascii_hexdigit) => Escape::Incomplete,
             other => other,
         },
-        [_, b'u', first @ .., b'\\'] if first.len() == 4 => Escape::More,
-        [_, b'u', first @ .., b'\\', b'u'] if first.len() == 4 => Escape::More,
+        [_, b'u', first @ .., b'\\'] if first.len() == 4 => Escape::Incomplete,
+        [_, b'u', first @ .., b'\\', b'u'] if first.len() == 4 => Escape::Incomplete,
         [_, b'u', a, b, c, d, b'\\', b'u', digits @ ..] => {
             let high = number(&[*a, *b, *c, *d]).unwrap_or(0);
             match (digits.len(), number(digits)) {
                 (4, Some(low)) if (0xD800..0xDC00).contains(&high) && (0xDC00..0xE000).contains(&low) => {
                     character(0x1_0000 + ((high - 0xD800) << 10) + (low - 0xDC00))
                 }
-                (0..=3, Some(_)) => Escape::More,
-                _ => Escape::Not,
+                (0..=3, Some(_)) => Escape::Incomplete,
+                _ => Escape::Invalid,
             }
         }
-        [_, b'u', ..] => Escape::Not,
+        [_, b'u', ..] => Escape::Invalid,
         [_, b'U', digits @ ..] => hexadecimal(digits, 8, 0),
-        [_, b'0'..=b'3'] | [_, b'0'..=b'3', b'0'..=b'7'] => Escape::More,
+        [_, b'0'..=b'3'] | [_, b'0'..=b'3', b'0'..=b'7'] => Escape::Incomplete,
         [_, digits @ ..] if digits.len() == 3 => {
             let octal = digits.iter().try_fold(0_u32, |sum, digit| {
                 (b'0'..=b'7').contains(digit).then(|| sum * 8 + u32::from(digit - b'0'))
             });
-            octal.and_then(|byte| u8::try_from(byte).ok()).map_or(Escape::Not, one)
+            octal.and_then(|byte| u8::try_from(byte).ok()).map_or(Escape::Invalid, single_byte)
         }
-        [_, b'n'] => one(b'\n'),
-        [_, b'r'] => one(b'\r'),
-        [_, b't'] => one(b'\t'),
-        [_, b'b'] => one(8),
-        [_, b'f'] => one(12),
-        [_, b'a'] => one(7),
-        [_, b'v'] => one(11),
-        [_, b'e' | b'E'] => one(27),
-        [_, byte] => one(*byte),
-        _ => Escape::Not,
+        [_, b'n'] => single_byte(b'\n'),
+        [_, b'r'] => single_byte(b'\r'),
+        [_, b't'] => single_byte(b'\t'),
+        [_, b'b'] => single_byte(8),
+        [_, b'f'] => single_byte(12),
+        [_, b'a'] => single_byte(7),
+        [_, b'v'] => single_byte(11),
+        [_, b'e' | b'E'] => single_byte(27),
+        [_, byte] => single_byte(*byte),
+        _ => Escape::Invalid,
     }
 }
 
-/// Decodes `wanted` hex digits: two are a byte, more are a character.
-fn hexadecimal(digits: &[u8], wanted: usize, empty: u32) -> Escape {
+/// Decodes `digit_count` hex digits: two are a byte, more are a character.
+fn hexadecimal(digits: &[u8], digit_count: usize, empty: u32) -> Escape {
     let number = if digits.is_empty() { Some(empty) } else { number(digits) };
     match number {
-        None => Escape::Not,
-        Some(_) if digits.len() < wanted => Escape::More,
-        Some(byte) if wanted == 2 => Escape::Bytes([u8::try_from(byte).unwrap_or(0), 0, 0, 0], 1),
+        None => Escape::Invalid,
+        Some(_) if digits.len() < digit_count => Escape::Incomplete,
+        Some(byte) if digit_count == 2 => Escape::Bytes([u8::try_from(byte).unwrap_or(0), 0, 0, 0], 1),
         Some(code) => character(code),
     }
 }
@@ -179,7 +179,7 @@ fn number(digits: &[u8]) -> Option<u32> {
 
 fn character(code: u32) -> Escape {
     let Some(character) = char::from_u32(code) else {
-        return Escape::Not;
+        return Escape::Invalid;
     };
     let mut bytes = [0; 4];
     let length = character.encode_utf8(&mut bytes).len();

@@ -1,8 +1,8 @@
 //! Masks values in a stream, even if they are split across writes or encoded: in JSON, URLs, quotation marks, hex or
 //! base64.
 //!
-//! Every byte of every occurrence is masked, also where occurrences overlap. Bytes that may begin a value are held back
-//! until more data arrives, so that the beginning of a value is not shown before its end.
+//! Every byte of every occurrence is masked, even where occurrences overlap. Bytes that may start a value are held back
+//! until more data arrives, so that the start of a value is never shown before its end is known.
 
 mod encodings;
 mod patterns;
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use encodings::View;
 use patterns::{Automaton, SearchState};
-use starts::Starts;
+use starts::Prefilter;
 
 /// Minimum length of a masked value in bytes. Masking the value `1` would hide every `1` in the output, and so reveal
 /// the value.
@@ -33,27 +33,28 @@ pub enum Mask {
     EachByte,
 }
 
-/// The values that are masked; shared by all streams.
+/// The set of values to mask, which all streams share.
 pub struct Masked {
-    wanted: Vec<Automaton>,
-    starts: Starts,
-    /// How those values begin that are addresses, such as `https://`. This reveals nothing.
+    automata: Vec<Automaton>,
+    starts: Prefilter,
+    /// The schemes of the values that are URLs, such as `https://`. Showing a scheme reveals nothing.
     schemes: Vec<Vec<u8>>,
 }
 
 impl Masked {
-    /// Masks these values and their longer lines. The flags say for each value whether it is long enough to be masked.
+    /// Builds the set from these values and their longer lines. Also returns, for each value, whether it is long enough
+    /// to be masked.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> (Self, Vec<bool>) {
         // Values from files usually end with a newline, which programs trim.
         let values: Vec<&[u8]> = values.into_iter().map(<[u8]>::trim_ascii_end).collect();
-        let told = values.iter().map(|value| value.len() >= MASKED_BYTES_MIN).collect();
+        let is_masked = values.iter().map(|value| value.len() >= MASKED_BYTES_MIN).collect();
         let long: Vec<&[u8]> = values
             .into_iter()
             .filter(|value| value.len() >= MASKED_BYTES_MIN)
             .collect();
-        let wanted = View::ALL.map(|view| Automaton::new(view, &long));
-        let wanted: Vec<Automaton> = wanted.into_iter().filter(|wanted| !wanted.is_empty()).collect();
-        let starts = Starts::new(&wanted);
+        let automata = View::ALL.map(|view| Automaton::new(view, &long));
+        let automata: Vec<Automaton> = automata.into_iter().filter(|automaton| !automaton.is_empty()).collect();
+        let starts = Prefilter::new(&automata);
         let scheme = |value: &&[u8]| {
             let length = value.iter().take_while(|byte| byte.is_ascii_lowercase()).count();
             value
@@ -64,11 +65,11 @@ impl Masked {
         };
         let schemes = long.iter().filter_map(scheme).collect();
         let masked = Self {
-            wanted,
+            automata,
             starts,
             schemes,
         };
-        (masked, told)
+        (masked, is_masked)
     }
 
     /// Starts to mask a stream.
@@ -77,11 +78,11 @@ impl Masked {
         Stream {
             masked: Arc::clone(self),
             mask,
-            following: self.wanted.iter().map(SearchState::new).collect(),
+            searches: self.automata.iter().map(SearchState::new).collect(),
             held: Zeroizing::new(Vec::new()),
-            given: 0,
+            emitted: 0,
             covered: Vec::new(),
-            in_run: false,
+            last_was_masked: false,
             has_masked: false,
         }
     }
@@ -90,10 +91,10 @@ impl Masked {
     #[must_use]
     pub fn whole(self: &Arc<Self>, text: &[u8], mask: Mask) -> Vec<u8> {
         let mut stream = self.stream(mask);
-        let mut shown = Vec::with_capacity(text.len());
-        stream.push(text, &mut shown);
-        stream.finish(&mut shown);
-        shown
+        let mut output = Vec::with_capacity(text.len());
+        stream.push(text, &mut output);
+        stream.finish(&mut output);
+        output
     }
 }
 
@@ -101,15 +102,15 @@ impl Masked {
 pub struct Stream {
     masked: Arc<Masked>,
     mask: Mask,
-    following: Vec<SearchState>,
+    searches: Vec<SearchState>,
     /// Bytes that are held back because they may begin a value.
     held: Zeroizing<Vec<u8>>,
-    /// How many bytes have been given out.
-    given: u64,
+    /// The number of input bytes that have been emitted.
+    emitted: u64,
     /// The ranges of held bytes that belong to occurrences, in ascending order; no two touch.
     covered: Vec<(u64, u64)>,
-    /// Whether the last byte given out was masked.
-    in_run: bool,
+    /// Whether the last emitted byte was masked.
+    last_was_masked: bool,
     /// Whether any byte was masked.
     has_masked: bool,
 }
@@ -118,12 +119,12 @@ impl Stream {
     /// Takes input, and appends to `out` what may be shown.
     pub fn push(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
         while !input.is_empty() {
-            if self.following.iter().all(SearchState::is_idle) {
-                self.give(self.end(), out);
+            if self.searches.iter().all(SearchState::is_idle) {
+                self.emit_until(self.end(), out);
                 let (plain, rest) = input.split_at(self.masked.starts.find(input));
                 out.extend_from_slice(plain);
-                self.given += plain.len() as u64;
-                self.in_run &= plain.is_empty();
+                self.emitted += plain.len() as u64;
+                self.last_was_masked &= plain.is_empty();
                 input = rest;
             }
             if let Some((byte, rest)) = input.split_first() {
@@ -131,9 +132,9 @@ impl Stream {
                 input = rest;
             }
         }
-        let begun = self.following.iter().filter_map(SearchState::begun);
-        let first = begun.map(|(_, start)| start).min();
-        self.give(first.unwrap_or_else(|| self.end()), out);
+        let partial = self.searches.iter().filter_map(SearchState::partial_match);
+        let first = partial.map(|(_, start)| start).min();
+        self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
     fn follow(&mut self, byte: u8) {
@@ -141,101 +142,101 @@ impl Stream {
         self.held.push(byte);
         let Self {
             masked,
-            following,
+            searches,
             covered,
             ..
         } = self;
-        for (wanted, following) in masked.wanted.iter().zip(following) {
-            following.follow(wanted, byte, at, &mut |start| cover(covered, start, at + 1));
+        for (automaton, search) in masked.automata.iter().zip(searches) {
+            search.follow(automaton, byte, at, &mut |start| cover(covered, start, at + 1));
         }
     }
 
-    /// To be called when the input pauses. Shows the bytes held back if they are too few to reveal anything, such as an
-    /// `s` that a user has just typed. If the rest of a value follows, it is still masked.
+    /// Handles a pause in the input. Emits the bytes held back if they are too few to reveal anything, such as an `s`
+    /// that a user has just typed. If the rest of a value follows, it is still masked.
     pub fn pause(&mut self, out: &mut Vec<u8>) {
-        let begun = self.following.iter().filter_map(SearchState::begun);
-        let tells = |start: u64| {
-            let begun = self.bytes(start, self.end());
-            !self.masked.schemes.iter().any(|scheme| scheme.starts_with(begun))
+        let partial = self.searches.iter().filter_map(SearchState::partial_match);
+        let is_revealing = |start: u64| {
+            let partial = self.bytes(start, self.end());
+            !self.masked.schemes.iter().any(|scheme| scheme.starts_with(partial))
         };
-        let telling = begun.filter(|(matched, start)| *matched >= MASKED_BYTES_MIN && tells(*start));
-        let first = telling.map(|(_, start)| start).min();
-        self.give(first.unwrap_or_else(|| self.end()), out);
+        let revealing = partial.filter(|(matched, start)| *matched >= MASKED_BYTES_MIN && is_revealing(*start));
+        let first = revealing.map(|(_, start)| start).min();
+        self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
-    /// Ends the stream: gives out the bytes held back, since they did not become a value.
+    /// Ends the stream, and emits the bytes held back, because they did not become a value.
     pub fn finish(mut self, out: &mut Vec<u8>) {
-        self.give(self.end(), out);
+        self.emit_until(self.end(), out);
     }
 
-    /// Whether something is held back.
+    /// Returns whether any bytes are held back.
     #[must_use]
     pub fn holds(&self) -> bool {
         !self.held.is_empty()
     }
 
-    /// Whether a value was found so far.
+    /// Returns whether a value has been found so far.
     #[must_use]
     pub fn has_masked(&self) -> bool {
         self.has_masked || !self.covered.is_empty()
     }
 
-    /// The position after the last byte received.
+    /// Returns the position after the last byte received.
     fn end(&self) -> u64 {
-        self.given + self.held.len() as u64
+        self.emitted + self.held.len() as u64
     }
 
-    /// Gives out the bytes before `end`, masked where necessary, and keeps the rest.
-    fn give(&mut self, end: u64, out: &mut Vec<u8>) {
+    /// Emits the bytes before `end`, masked where necessary, and keeps the rest.
+    fn emit_until(&mut self, end: u64, out: &mut Vec<u8>) {
         if self.held.is_empty() {
             return;
         }
-        let mut at = self.given;
+        let mut at = self.emitted;
         for (from, to) in std::mem::take(&mut self.covered) {
             if from < end {
-                self.show(at, from, out);
-                self.hide(at.max(from), to.min(end), out);
+                self.emit_plain(at, from, out);
+                self.emit_masked(at.max(from), to.min(end), out);
                 at = to.min(end);
             }
             if to > end {
                 self.covered.push((from.max(end), to));
             }
         }
-        self.show(at, end, out);
+        self.emit_plain(at, end, out);
         // Truncating the vector would leave the old bytes in memory; replacing it wipes them.
         let rest = Zeroizing::new(self.bytes(end, self.end()).to_vec());
         self.held = rest;
-        self.given = end;
+        self.emitted = end;
     }
 
     fn bytes(&self, from: u64, to: u64) -> &[u8] {
-        let place = |at: u64| usize::try_from(at.saturating_sub(self.given)).unwrap_or(usize::MAX);
-        self.held.get(place(from)..place(to)).unwrap_or_default()
+        let index = |at: u64| usize::try_from(at.saturating_sub(self.emitted)).unwrap_or(usize::MAX);
+        self.held.get(index(from)..index(to)).unwrap_or_default()
     }
 
-    fn show(&mut self, from: u64, to: u64, out: &mut Vec<u8>) {
+    fn emit_plain(&mut self, from: u64, to: u64, out: &mut Vec<u8>) {
         if from < to {
             out.extend_from_slice(self.bytes(from, to));
-            self.in_run = false;
+            self.last_was_masked = false;
         }
     }
 
-    fn hide(&mut self, from: u64, to: u64, out: &mut Vec<u8>) {
+    fn emit_masked(&mut self, from: u64, to: u64, out: &mut Vec<u8>) {
         match self.mask {
-            Mask::Short if self.in_run => {}
+            Mask::Short if self.last_was_masked => {}
             Mask::Short => out.extend_from_slice(b"***"),
             Mask::EachByte => out.extend(self.bytes(from, to).iter().map(|_| b'*')),
         }
-        (self.in_run, self.has_masked) = (true, true);
+        (self.last_was_masked, self.has_masked) = (true, true);
     }
 }
 
 /// Adds a range that ends no earlier than all others, and merges it with those that it touches.
-fn cover(stretches: &mut Vec<(u64, u64)>, mut from: u64, to: u64) {
-    while let Some((last_from, _)) = stretches.pop_if(|(_, last_to)| *last_to >= from) {
+fn cover(ranges: &mut Vec<(u64, u64)>, mut from: u64, to: u64) {
+    while let Some((last_from, _)) = ranges.pop_if(|(_, last_to)| *last_to >= from) {
         from = from.min(last_from);
     }
-    stretches.push((from, to));
+    ranges.push((from, to));
 }
 
 #[cfg(test)]
@@ -388,8 +389,8 @@ mod tests {
 
     #[test]
     fn a_value_too_short_to_mask_is_reported() {
-        let (masked, told) = Masked::new([b"1".as_slice(), b"long enough"]);
-        assert_eq!(told, [false, true]);
+        let (masked, is_masked) = Masked::new([b"1".as_slice(), b"long enough"]);
+        assert_eq!(is_masked, [false, true]);
         assert_eq!(Arc::new(masked).whole(b"111", Mask::Short), b"111");
     }
 

@@ -1,4 +1,4 @@
-//! Copies a command's output, masked, until the stream or the command ends.
+//! Copies and masks a command's output until the stream closes or the command exits.
 
 use std::fs::File;
 use std::io::{self, PipeReader, Read, Write};
@@ -11,41 +11,42 @@ use symbolon_proxy::mask::{Mask, Masked};
 
 use super::ready::ready;
 
-/// What became of a stream.
-pub(super) struct Copied {
+/// The outcome of copying one output stream.
+pub(super) struct CopyOutcome {
     /// Whether anything was masked.
     pub(super) has_masked: bool,
-    /// Whether another process still writes there.
-    pub(super) is_held: bool,
+    /// Whether another process still holds the stream open for writing.
+    pub(super) is_still_open: bool,
 }
 
-/// Copies until `from` ends, or until `ended` does and nothing is left to read: another process may hold the stream
-/// open for longer. If the reader of our output is gone, the command notices at its next write.
+/// Copies until `from` closes, or until `ended` closes and nothing is left to read, because another process may hold
+/// the stream open for longer. If the reader of our output is gone, the command notices at its next write.
 ///
-/// `is_data` says that the output may be no text, such as an archive. It is then copied as it is: masking would break it.
+/// `is_data` means that the output may be binary, such as an archive. Binary output is copied unchanged, because
+/// masking would corrupt it.
 pub(super) fn copy(
     from: OwnedFd,
     mut to: impl Write,
     masked: &Arc<Masked>,
     ended: &PipeReader,
     is_data: bool,
-) -> io::Result<Copied> {
+) -> io::Result<CopyOutcome> {
     let mut from = File::from(from);
     let mut stream = masked.stream(Mask::Short);
     let mut is_text = (!is_data).then_some(true);
-    let (mut chunk, mut shown) = (vec![0; PIPE_BYTES], Vec::new());
-    let (mut patience, mut is_held) = (None, false);
+    let (mut chunk, mut output) = (vec![0; PIPE_BYTES], Vec::new());
+    let (mut timeout, mut is_still_open) = (None, false);
     loop {
-        shown.clear();
-        let more = match ready(&from, ended, patience)? {
+        output.clear();
+        let more = match ready(&from, ended, timeout)? {
             (true, _) => match from.read(&mut chunk) {
                 Ok(read) => {
-                    patience = Some(QUIET);
+                    timeout = Some(QUIET);
                     let data = chunk.get(..read).unwrap_or_default();
                     if *is_text.get_or_insert_with(|| !data.contains(&0)) {
-                        stream.push(data, &mut shown);
+                        stream.push(data, &mut output);
                     } else {
-                        shown.extend_from_slice(data);
+                        output.extend_from_slice(data);
                     }
                     read > 0
                 }
@@ -56,29 +57,29 @@ pub(super) fn copy(
             },
             // The command has ended, and all its output was read.
             (false, true) => {
-                is_held = true;
+                is_still_open = true;
                 false
             }
             (false, false) => {
-                stream.pause(&mut shown);
-                patience = None;
+                stream.pause(&mut output);
+                timeout = None;
                 true
             }
         };
         let has_masked = stream.has_masked();
         if !more {
-            stream.finish(&mut shown);
-            return written(&mut to, &shown).map(|_| Copied { has_masked, is_held });
+            stream.finish(&mut output);
+            return write_output(&mut to, &output).map(|_| CopyOutcome { has_masked, is_still_open });
         }
-        if !written(&mut to, &shown)? {
-            return Ok(Copied { has_masked, is_held });
+        if !write_output(&mut to, &output)? {
+            return Ok(CopyOutcome { has_masked, is_still_open });
         }
     }
 }
 
-/// Writes the output; false if its reader is gone.
-fn written(to: &mut impl Write, shown: &[u8]) -> io::Result<bool> {
-    match to.write_all(shown).and_then(|()| to.flush()) {
+/// Writes and flushes the output. Returns false if its reader is gone.
+fn write_output(to: &mut impl Write, output: &[u8]) -> io::Result<bool> {
+    match to.write_all(output).and_then(|()| to.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error),
@@ -96,10 +97,10 @@ mod tests {
         let (ended, command) = io::pipe().unwrap();
         writer.write_all(b"a hunter2hunter2 b hunt").unwrap();
         drop(command);
-        let mut shown = Vec::new();
-        let copied = copy(from.into(), &mut shown, &masked, &ended, true).unwrap();
-        assert!(copied.has_masked && copied.is_held);
-        assert_eq!(shown, b"a *** b hunt");
+        let mut output = Vec::new();
+        let copied = copy(from.into(), &mut output, &masked, &ended, true).unwrap();
+        assert!(copied.has_masked && copied.is_still_open);
+        assert_eq!(output, b"a *** b hunt");
         drop(writer);
     }
 
@@ -110,9 +111,9 @@ mod tests {
         let (ended, _command) = io::pipe().unwrap();
         writer.write_all(b"\0archive hunter2hunter2").unwrap();
         drop(writer);
-        let mut shown = Vec::new();
-        let copied = copy(from.into(), &mut shown, &masked, &ended, true).unwrap();
-        assert!(!copied.has_masked && !copied.is_held);
-        assert_eq!(shown, b"\0archive hunter2hunter2");
+        let mut output = Vec::new();
+        let copied = copy(from.into(), &mut output, &masked, &ended, true).unwrap();
+        assert!(!copied.has_masked && !copied.is_still_open);
+        assert_eq!(output, b"\0archive hunter2hunter2");
     }
 }

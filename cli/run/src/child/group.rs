@@ -1,45 +1,46 @@
-//! Tells whether a signal was sent to the whole group of processes, so that the command has it already. The system does not say
-//! so: a small process in the group, which does nothing, ends by such a signal as well.
+//! Detects whether a signal was sent to the whole process group, in which case the command has already received it. The
+//! kernel does not report this, so an idle sentinel process runs in the group, and such a signal terminates it too.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// How long the small process may take to end. A signal for us alone reaches the command this much later.
-const LOOKS: u32 = 10;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(2);
+/// How many times to check whether the sentinel has exited. A signal that was sent only to this process reaches the
+/// command after all of these checks.
+const POLL_ATTEMPTS: u32 = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The small process; none where the system has no `cat`.
-pub(super) struct Group(Option<Child>);
+/// The sentinel process in our process group, or `None` if the system has no `cat`.
+pub(super) struct GroupSentinel(Option<Child>);
 
-impl Group {
+impl GroupSentinel {
     pub(super) fn watch() -> Self {
-        // It ends with us, because its input does.
+        // `cat` exits when this process does, because its input closes.
         let mut cat = Command::new("cat");
         cat.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Self(cat.spawn().ok())
     }
 
-    /// Whether the signal that has just come to us went to all.
-    pub(super) async fn has_it(&mut self) -> bool {
-        for _ in 0..LOOKS {
+    /// Returns whether the signal that this process has just received was sent to the whole group.
+    pub(super) async fn signal_reached_group(&mut self) -> bool {
+        for _ in 0..POLL_ATTEMPTS {
             let Some(cat) = &mut self.0 else { return false };
             if matches!(cat.try_wait(), Ok(Some(_))) {
                 *self = Self::watch();
                 return true;
             }
-            sleep(BETWEEN_LOOKS).await;
+            sleep(POLL_INTERVAL).await;
         }
         false
     }
 }
 
-impl Drop for Group {
+impl Drop for GroupSentinel {
     fn drop(&mut self) {
         if let Some(cat) = &mut self.0 {
             drop(cat.stdin.take());
-            // It has nothing to tell.
+            // Its exit status does not matter.
             let _ = cat.wait();
         }
     }

@@ -1,4 +1,5 @@
-//! Runs a command on its own terminal. This process stands between `run` and the command, and leads their session.
+//! Runs a command on its own terminal. This process is the child of `run`, the command's parent, and the session
+//! leader.
 //!
 //! It makes Ctrl-Z work: a terminal cannot stop a command without a parent in the same session. When the command is
 //! stopped, the leader stops itself. `run` notices, stops too, and gives the terminal back to the shell.
@@ -14,22 +15,22 @@ use nix::unistd::{Pid, getpgrp, setsid, tcsetpgrp};
 use signal_hook::iterator::Signals;
 use symbolon_cli_common::failure::{Error, local};
 
-use super::signals::wanted;
+use super::signals::signals_to_handle;
 use super::{code_of_signal, not_started};
 
-/// First argument that makes this program a leader.
-pub(super) const WORD: &str = "__lead";
+/// The internal subcommand that runs this program as the session leader.
+pub(super) const SUBCOMMAND: &str = "__lead";
 
-/// Runs the command; its standard output is the terminal. Returns its exit code.
-pub(super) fn lead(words: &[OsString]) -> Result<u8, Error> {
-    follow(words).map_err(|error| local(format!("the command's terminal: {error}")))
+/// Runs the command in a new session, whose terminal is standard output. Returns the command's exit code.
+pub(super) fn lead(command_line: &[OsString]) -> Result<u8, Error> {
+    supervise(command_line).map_err(|error| local(format!("the command's terminal: {error}")))
 }
 
-fn follow(words: &[OsString]) -> io::Result<u8> {
+fn supervise(command_line: &[OsString]) -> io::Result<u8> {
     setsid()?;
     rustix::process::ioctl_tiocsctty(io::stdout())?;
-    let mut signals = Signals::new(wanted(&[Signal::SIGCHLD]))?;
-    let Some((program, arguments)) = words.split_first() else {
+    let mut signals = Signals::new(signals_to_handle(&[Signal::SIGCHLD]))?;
+    let Some((program, arguments)) = command_line.split_first() else {
         return Ok(1);
     };
     let child = match Command::new(program).args(arguments).process_group(0).spawn() {
@@ -38,39 +39,39 @@ fn follow(words: &[OsString]) -> io::Result<u8> {
     };
     let command = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
     // Without this, the system stops this process when it hands over the terminal from the background.
-    let mut quiet = SigSet::empty();
-    quiet.add(Signal::SIGTTOU);
-    quiet.thread_block()?;
+    let mut blocked = SigSet::empty();
+    blocked.add(Signal::SIGTTOU);
+    blocked.thread_block()?;
     // This fails if the command has already ended; then it needs no terminal.
-    let to_front = |group| {
+    let set_foreground = |group| {
         let _ = tcsetpgrp(io::stdout(), group);
     };
-    to_front(command);
+    set_foreground(command);
     for signal in signals.forever() {
         if signal != Signal::SIGCHLD as i32 {
             // This fails if the command has just ended; the next iteration notices.
             let _ = kill(command, Signal::try_from(signal)?);
             continue;
         }
-        let ended = loop {
+        let exit_code = loop {
             match waitpid(command, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED))? {
                 WaitStatus::Exited(_, code) => break Some(u8::try_from(code).unwrap_or(1)),
                 WaitStatus::Signaled(_, signal, _) => break Some(code_of_signal(signal)),
-                WaitStatus::Stopped(_, why) => {
+                WaitStatus::Stopped(_, stop_signal) => {
                     // These two signals mean that the command used the terminal before it got it.
-                    if !matches!(why, Signal::SIGTTIN | Signal::SIGTTOU) {
+                    if !matches!(stop_signal, Signal::SIGTTIN | Signal::SIGTTOU) {
                         raise(Signal::SIGSTOP)?;
                     }
-                    to_front(command);
+                    set_foreground(command);
                     killpg(command, Signal::SIGCONT)?;
                 }
                 _ => break None,
             }
         };
-        if let Some(code) = ended {
+        if let Some(code) = exit_code {
             // When a session leader ends, the system hangs up on the foreground group. Processes that the command left
             // running must survive.
-            to_front(getpgrp());
+            set_foreground(getpgrp());
             return Ok(code);
         }
     }

@@ -1,5 +1,5 @@
-//! Processes that a command has started and leaves behind when it ends, such as the server of a script that does not wait for
-//! it. Before the command starts anew, they end, too: they have its port and the old value.
+//! Tracks the processes that a command leaves running when it exits, such as a server that a script does not wait for.
+//! They are stopped before the command restarts, because they hold its port and the old secret.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,65 +8,65 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid};
 use tokio::time::{Instant, sleep};
 
-const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The processes below one, each with the time of its start: the system may give its number to another one.
+/// The descendants of a process, by process id. Each has its start time, because the kernel may reuse an id.
 pub struct Descendants(BTreeMap<i32, String>);
 
 impl Descendants {
-    /// Below this program.
+    /// Lists the current descendants of this process.
     pub(crate) fn now() -> Self {
         Self::of(getpid().as_raw())
     }
 
-    /// Lists the descendants of this process.
+    /// Lists the descendants of the process with the id `parent`.
     pub fn of(parent: i32) -> Self {
-        let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let all: Vec<(i32, i32, String)> = all
+        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let processes: Vec<(i32, i32, String)> = processes
             .filter_map(|entry| {
                 let id = entry.file_name().to_str()?.parse().ok()?;
-                let (parent, begun) = about(id)?;
-                Some((id, parent, begun))
+                let (parent, start_time) = parent_and_start_time(id)?;
+                Some((id, parent, start_time))
             })
             .collect();
-        let mut below = BTreeMap::new();
+        let mut descendants = BTreeMap::new();
         let mut parents = vec![parent];
         while let Some(parent) = parents.pop() {
-            for (id, _, begun) in all.iter().filter(|(_, of, _)| *of == parent) {
-                below.insert(*id, begun.clone());
+            for (id, _, start_time) in processes.iter().filter(|(_, parent_id, _)| *parent_id == parent) {
+                descendants.insert(*id, start_time.clone());
                 parents.push(*id);
             }
         }
-        Self(below)
+        Self(descendants)
     }
 
-    /// Sends a signal to those that still run; false if there are none.
-    fn tell(&self, signal: Option<Signal>) -> bool {
-        let mut left = false;
-        for (id, begun) in &self.0 {
-            if about(*id).is_some_and(|(_, now)| now == *begun) {
-                // It may end meanwhile.
+    /// Sends a signal to the descendants that still run. Returns false if there are none.
+    fn send_signal(&self, signal: Option<Signal>) -> bool {
+        let mut any_running = false;
+        for (id, start_time) in &self.0 {
+            if parent_and_start_time(*id).is_some_and(|(_, current)| current == *start_time) {
+                // The process may have exited in the meantime.
                 let _ = kill(Pid::from_raw(*id), signal);
-                left = true;
+                any_running = true;
             }
         }
-        left
+        any_running
     }
 
-    /// Ends them, within this time by force.
-    pub async fn end(&self, within: Duration) {
-        let until = Instant::now() + within;
-        let mut left = self.tell(Some(Signal::SIGTERM));
-        while left && Instant::now() < until {
-            sleep(BETWEEN_LOOKS).await;
-            left = self.tell(None);
+    /// Sends SIGTERM to the descendants, and kills those that still run after `grace_period`.
+    pub async fn end(&self, grace_period: Duration) {
+        let deadline = Instant::now() + grace_period;
+        let mut any_running = self.send_signal(Some(Signal::SIGTERM));
+        while any_running && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            any_running = self.send_signal(None);
         }
-        self.tell(Some(Signal::SIGKILL));
+        self.send_signal(Some(Signal::SIGKILL));
     }
 }
 
-/// The parent of a process that has not ended, and when it began.
-fn about(id: i32) -> Option<(i32, String)> {
+/// Returns the parent's id and the start time of a process, or `None` if it has exited.
+fn parent_and_start_time(id: i32) -> Option<(i32, String)> {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // The name of its program comes first, in parentheses, and may hold anything.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();

@@ -1,4 +1,4 @@
-//! Looks at each line between us and a command, in both directions: messages of MCP are lines.
+//! Filters the lines between this process and a command, in both directions. Each MCP message is one line.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, Read, Write};
@@ -13,39 +13,41 @@ use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 
-/// Decides about lines.
+/// A filter for the lines that a command reads and writes.
 pub trait LineFilter: Send + Sync {
-    /// The answer to a line that the command does not get, or `None` if it gets the line. A line that is too long is `None`.
+    /// Returns the reply to an input line that is blocked, or `None` to pass the line to the command. `line` is `None`
+    /// if the line is too long.
     fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
 
-    /// What our standard output gets for a line of the command.
+    /// Returns the bytes to write to our standard output for one line of the command's output.
     fn said(&self, line: Vec<u8>) -> Vec<u8>;
 }
 
-/// The command's output, of which `to` gets whole lines only: answers of ours may stand between them.
-pub(super) struct Lines<W: Write> {
-    between: Arc<dyn LineFilter>,
+/// A writer that filters the command's output. It forwards only whole lines, because the filter's own replies are
+/// written between them.
+pub(super) struct FilteredWriter<W: Write> {
+    filter: Arc<dyn LineFilter>,
     to: W,
     /// The line that is not complete yet.
-    begun: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
-impl<W: Write> Lines<W> {
-    pub(super) fn new(between: Arc<dyn LineFilter>, to: W) -> Self {
-        let begun = Vec::new();
-        Self { between, to, begun }
+impl<W: Write> FilteredWriter<W> {
+    pub(super) fn new(filter: Arc<dyn LineFilter>, to: W) -> Self {
+        let partial_line = Vec::new();
+        Self { filter, to, partial_line }
     }
 
     fn end_line(&mut self) -> io::Result<()> {
-        let line = std::mem::take(&mut self.begun);
-        self.to.write_all(&one_line(&self.between.said(line)))
+        let line = std::mem::take(&mut self.partial_line);
+        self.to.write_all(&escape_line_breaks(&self.filter.said(line)))
     }
 }
 
-impl<W: Write> Write for Lines<W> {
+impl<W: Write> Write for FilteredWriter<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         for part in data.split_inclusive(|byte| *byte == b'\n') {
-            self.begun.extend_from_slice(part);
+            self.partial_line.extend_from_slice(part);
             if part.ends_with(b"\n") {
                 self.end_line()?;
             }
@@ -58,105 +60,105 @@ impl<W: Write> Write for Lines<W> {
     }
 }
 
-impl<W: Write> Drop for Lines<W> {
+impl<W: Write> Drop for FilteredWriter<W> {
     fn drop(&mut self) {
-        if !self.begun.is_empty() {
+        if !self.partial_line.is_empty() {
             // An error means that the reader is gone.
             let _ = self.end_line().and_then(|()| self.to.flush());
         }
     }
 }
 
-/// The same message without marks at which some programs end a line too: for them, one message would be several, of which
-/// only the whole was looked at.
-fn one_line(line: &[u8]) -> Cow<'_, [u8]> {
+/// Replaces the characters that some programs also treat as line breaks. Such a program would see several messages
+/// where the filter has checked only one.
+fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
     const SEPARATORS: [(&[u8], &[u8]); 2] = [(b"\xe2\x80\xa8", b"\\u2028"), (b"\xe2\x80\xa9", b"\\u2029")];
     let (message, end) = line.split_at(line.trim_ascii_end().len());
-    let is_mark = |part: &[u8]| SEPARATORS.iter().any(|(mark, _)| part == *mark);
-    let has_mark = message.contains(&0xe2) && message.windows(3).any(is_mark);
-    if !has_mark && !message.contains(&b'\r') {
+    let is_separator = |part: &[u8]| SEPARATORS.iter().any(|(separator, _)| part == *separator);
+    let has_separator = message.contains(&0xe2) && message.windows(3).any(is_separator);
+    if !has_separator && !message.contains(&b'\r') {
         return Cow::Borrowed(line);
     }
-    let (mut written, mut rest) = (Vec::new(), message);
+    let (mut escaped, mut rest) = (Vec::new(), message);
     while let Some((first, after)) = rest.split_first() {
         let mark = SEPARATORS.iter().find(|(mark, _)| rest.starts_with(mark));
         match mark {
-            Some((mark, escape)) => {
-                written.extend_from_slice(escape);
-                rest = rest.get(mark.len()..).unwrap_or_default();
+            Some((separator, escape)) => {
+                escaped.extend_from_slice(escape);
+                rest = rest.get(separator.len()..).unwrap_or_default();
             }
             None => {
-                // In JSON it stands only between words.
-                written.push(if *first == b'\r' { b' ' } else { *first });
+                // In JSON, a carriage return can appear only between tokens.
+                escaped.push(if *first == b'\r' { b' ' } else { *first });
                 rest = after;
             }
         }
     }
-    written.extend_from_slice(end);
-    Cow::Owned(written)
+    escaped.extend_from_slice(end);
+    Cow::Owned(escaped)
 }
 
-/// How long a command may take to end by itself, and then after SIGTERM, once its client is gone.
-const END_WITHIN: Duration = Duration::from_secs(5);
+/// How long a command may take to exit once its client is gone: first on its own, and again after SIGTERM.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Passes our standard input on, until it ends or the command does. A command whose client is gone ends, too: it would keep its
-/// keys for good.
-pub(super) fn feed(between: Arc<dyn LineFilter>, mut command: ChildStdin, id: Option<Pid>) {
+/// Forwards our standard input until it closes or the command exits. A command whose client is gone is stopped, because
+/// it would otherwise keep its keys forever.
+pub(super) fn forward_stdin(filter: Arc<dyn LineFilter>, mut command: ChildStdin, id: Option<Pid>) {
     thread::spawn(move || {
         // An error means that the command or the client is gone; the other notices that its stream ends.
-        let _ = pass(
+        let _ = forward_lines(
             &mut io::stdin().lock(),
             &mut command,
-            between.as_ref(),
+            filter.as_ref(),
             &mut io::stdout(),
         );
         drop(command);
         let Some(id) = id else { return };
-        // A script that has asked everything may still wait for answers.
+        // A script that has sent all its requests may still wait for responses.
         while !has_no_reader(&io::stdout()) {
             thread::sleep(Duration::from_secs(1));
         }
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-            thread::sleep(END_WITHIN);
+            thread::sleep(EXIT_TIMEOUT);
             // This process ends with its command, so the id is still the command's.
             let _ = kill(id, signal);
         }
     });
 }
 
-/// Whether nobody can read any more what is written there.
+/// Returns whether the reading end of the stream is closed.
 fn has_no_reader(stream: &impl AsFd) -> bool {
-    let mut asked = [PollFd::new(stream, PollFlags::empty())];
-    let asking = poll(&mut asked, Some(&Timespec::default()));
-    asking.is_ok()
-        && asked
+    let mut poll_fds = [PollFd::new(stream, PollFlags::empty())];
+    let result = poll(&mut poll_fds, Some(&Timespec::default()));
+    result.is_ok()
+        && poll_fds
             .iter()
-            .any(|one| one.revents().intersects(PollFlags::ERR | PollFlags::HUP))
+            .any(|fd| fd.revents().intersects(PollFlags::ERR | PollFlags::HUP))
 }
 
-fn pass(
+fn forward_lines(
     from: &mut impl BufRead,
     command: &mut impl Write,
-    between: &dyn LineFilter,
+    filter: &dyn LineFilter,
     answers: &mut impl Write,
 ) -> io::Result<()> {
     let mut line = Vec::new();
     loop {
         line.clear();
-        let most = u64::try_from(MESSAGE_BYTES_MAX).map_err(io::Error::other)?;
-        if from.by_ref().take(most).read_until(b'\n', &mut line)? == 0 {
+        let limit = u64::try_from(MESSAGE_BYTES_MAX).map_err(io::Error::other)?;
+        if from.by_ref().take(limit).read_until(b'\n', &mut line)? == 0 {
             return Ok(());
         }
-        let whole = line.len() < MESSAGE_BYTES_MAX || line.ends_with(b"\n");
-        match between.answer(whole.then_some(&line)) {
+        let is_complete = line.len() < MESSAGE_BYTES_MAX || line.ends_with(b"\n");
+        match filter.answer(is_complete.then_some(&line)) {
             Some(answer) => answers.write_all(&answer).and_then(|()| answers.flush())?,
-            None if whole => {
-                command.write_all(&one_line(&line))?;
+            None if is_complete => {
+                command.write_all(&escape_line_breaks(&line))?;
                 command.flush()?;
             }
             None => {}
         }
-        if !whole {
+        if !is_complete {
             from.skip_until(b'\n')?;
         }
     }
@@ -166,9 +168,9 @@ fn pass(
 mod tests {
     use super::*;
 
-    struct Refusing;
+    struct RejectingFilter;
 
-    impl LineFilter for Refusing {
+    impl LineFilter for RejectingFilter {
         fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
             match line {
                 Some(line) => line.starts_with(b"no").then(|| b"refused\n".to_vec()),
@@ -185,10 +187,10 @@ mod tests {
     fn a_refused_line_is_answered_and_the_others_pass() {
         let long = vec![b'x'; MESSAGE_BYTES_MAX + 9];
         let input = [b"one\nno\n".as_slice(), &long, b"\ntwo\nlast"].concat();
-        let (mut got, mut said) = (Vec::new(), Vec::new());
-        pass(&mut input.as_slice(), &mut got, &Refusing, &mut said).unwrap();
-        assert_eq!(got, b"one\ntwo\nlast");
-        assert_eq!(said, b"refused\ntoo long\n");
+        let (mut forwarded, mut replies) = (Vec::new(), Vec::new());
+        forward_lines(&mut input.as_slice(), &mut forwarded, &RejectingFilter, &mut replies).unwrap();
+        assert_eq!(forwarded, b"one\ntwo\nlast");
+        assert_eq!(replies, b"refused\ntoo long\n");
     }
 
     #[test]
@@ -198,18 +200,18 @@ mod tests {
             ("\"x\u{2028}y\u{2029}\"", "\"x\\u2028y\\u2029\""),
             ("\"\u{2026}\"\n", "\"\u{2026}\"\n"),
         ] {
-            assert_eq!(one_line(line.as_bytes()), expected.as_bytes(), "{line:?}");
+            assert_eq!(escape_line_breaks(line.as_bytes()), expected.as_bytes(), "{line:?}");
         }
     }
 
     #[test]
     fn output_appears_in_whole_lines_and_its_end_is_kept() {
-        let mut shown = Vec::new();
-        let mut lines = Lines::new(Arc::new(Refusing), &mut shown);
+        let mut output = Vec::new();
+        let mut lines = FilteredWriter::new(Arc::new(RejectingFilter), &mut output);
         lines.write_all(b"one\ntw").unwrap();
         assert_eq!(lines.to.as_slice(), b"> one\n");
         lines.write_all(b"o\nthree").unwrap();
         drop(lines);
-        assert_eq!(shown, b"> one\n> two\n> three");
+        assert_eq!(output, b"> one\n> two\n> three");
     }
 }

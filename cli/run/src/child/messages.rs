@@ -1,5 +1,5 @@
-//! Messages of this program while a command runs. If the command has the whole screen, as editors and agents do, they wait
-//! until it ends: they would cover what it asks.
+//! Prints this program's messages while a command runs. If the command uses the whole screen, as editors and agents do,
+//! messages are deferred until it exits, because they would overwrite its prompts.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
@@ -7,37 +7,37 @@ use std::sync::{Mutex, PoisonError};
 use nix::sys::termios::{LocalFlags, tcgetattr};
 use symbolon_cli_common::output::say;
 
-static BESIDE: Mutex<Beside> = Mutex::new(Beside {
+static QUEUE: Mutex<MessageQueue> = Mutex::new(MessageQueue {
     terminal: None,
-    waiting: Vec::new(),
+    deferred: Vec::new(),
 });
 
-struct Beside {
+struct MessageQueue {
     /// The command's own terminal.
     terminal: Option<OwnedFd>,
-    waiting: Vec<String>,
+    deferred: Vec<String>,
 }
 
-/// Shows a message now, or when the command has ended.
+/// Prints a message now, or after the command has exited if the command uses the whole screen.
 pub fn tell(text: &str) {
-    let mut beside = BESIDE.lock().unwrap_or_else(PoisonError::into_inner);
-    let settings = beside.terminal.as_ref().and_then(|terminal| tcgetattr(terminal).ok());
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let settings = queue.terminal.as_ref().and_then(|terminal| tcgetattr(terminal).ok());
     // A program that reads each key draws the screen itself.
     if settings.is_some_and(|settings| !settings.local_flags.contains(LocalFlags::ICANON)) {
-        beside.waiting.push(text.to_owned());
+        queue.deferred.push(text.to_owned());
     } else {
         say(text);
     }
 }
 
-/// The command begins on this terminal.
+/// Records that the command has started on this terminal.
 pub(super) fn begin(terminal: OwnedFd) {
-    BESIDE.lock().unwrap_or_else(PoisonError::into_inner).terminal = Some(terminal);
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner).terminal = Some(terminal);
 }
 
-/// The command has ended, and gave the screen back.
+/// Prints the deferred messages after the command has exited.
 pub(super) fn end() {
-    let mut beside = BESIDE.lock().unwrap_or_else(PoisonError::into_inner);
-    beside.terminal = None;
-    std::mem::take(&mut beside.waiting).iter().for_each(|text| say(text));
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    queue.terminal = None;
+    std::mem::take(&mut queue.deferred).iter().for_each(|text| say(text));
 }

@@ -38,28 +38,28 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::sandbox;
 use crate::sandbox::Isolation;
-use copy::Copied;
-use group::Group;
-use lines::{LineFilter, Lines};
+use copy::CopyOutcome;
+use group::GroupSentinel;
+use lines::{LineFilter, FilteredWriter};
 pub use messages::tell;
 use signals::ReceivedSignal;
 use terminal::Terminal;
 
-/// Exit codes of shells for a command that they cannot find or run.
+/// The exit codes that shells use for a command that they cannot find or run.
 const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
 
 /// Path of this program; it works even where the program's file is hidden.
 pub const OURSELVES: &str = "/proc/self/exe";
 
-/// Runs the internal verbs with which this program starts itself for a command; users never type them.
-pub fn helper(words: &[OsString]) -> Option<Result<u8, Error>> {
-    let [_, word, rest @ ..] = words else { return None };
-    match word.to_str()? {
-        leader::WORD => Some(leader::lead(rest)),
-        sandbox::WORD => Some(sandbox::launch(rest)),
-        sandbox::MAP_WORD => Some(sandbox::map(rest)),
-        sandbox::SOCKETS_WORD => Some(sandbox::make_sockets(rest)),
+/// Runs an internal subcommand, with which this program starts itself as a helper. Returns `None` for other arguments.
+pub fn helper(args: &[OsString]) -> Option<Result<u8, Error>> {
+    let [_, subcommand, rest @ ..] = args else { return None };
+    match subcommand.to_str()? {
+        leader::SUBCOMMAND => Some(leader::lead(rest)),
+        sandbox::LAUNCH_SUBCOMMAND => Some(sandbox::launch(rest)),
+        sandbox::MAP_SUBCOMMAND => Some(sandbox::map(rest)),
+        sandbox::SOCKETS_SUBCOMMAND => Some(sandbox::make_sockets(rest)),
         _ => None,
     }
 }
@@ -74,70 +74,70 @@ pub(crate) fn not_started(program: &OsStr, error: &io::Error) -> u8 {
     }
 }
 
-/// The exit code that shells give for a command that a signal ended.
+/// Returns the exit code that shells use for a command that a signal terminated, and records a SIGINT.
 fn code_of_signal(signal: Signal) -> u8 {
-    HAS_INTERRUPTED.fetch_or(signal == Signal::SIGINT, Ordering::Relaxed);
+    WAS_INTERRUPTED.fetch_or(signal == Signal::SIGINT, Ordering::Relaxed);
     u8::try_from(128 + signal as i32).unwrap_or(1)
 }
 
-static HAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Ends this process as Ctrl-C has ended the command, if it has: scripts go on after a mere exit code.
+/// Terminates this process with SIGINT if Ctrl-C terminated the command. Scripts would continue after a mere exit code.
 pub fn end_as_interrupted(code: u8) {
-    if code == 128 + Signal::SIGINT as u8 && HAS_INTERRUPTED.load(Ordering::Relaxed) {
+    if code == 128 + Signal::SIGINT as u8 && WAS_INTERRUPTED.load(Ordering::Relaxed) {
         // If this fails, the exit code says the same.
         let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
     }
 }
 
-/// Runs the command until it ends, even if another process still holds its streams; returns its exit code. `prepare`
-/// sets its environment. If its lines are looked at, it gets pipes, also on a terminal.
+/// Runs the command until it exits, even if another process still holds its streams, and returns its exit code.
+/// `prepare` sets its environment. With a line filter, the command gets pipes even on a terminal.
 pub(crate) async fn run(
-    words: &[OsString],
+    command_line: &[OsString],
     masked: Option<Masked>,
-    apart: Option<&Isolation>,
-    between: Option<Arc<dyn LineFilter>>,
+    isolation: Option<&Isolation>,
+    filter: Option<Arc<dyn LineFilter>>,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<u8, Error> {
-    let failed = |error: io::Error| local(format!("the command's streams: {error}"));
+    let stream_error = |error: io::Error| local(format!("the command's streams: {error}"));
     // Begin before the command starts, so that no signal is lost.
-    let arrived = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(failed)?;
-    // Without values to mask, the command's lines are looked at all the same.
-    let masked = masked.or_else(|| between.as_ref().map(|_| Masked::new([]).0));
-    let ours = (masked.is_some() && between.is_none()).then(terminal::ours).flatten();
+    let received_signals = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(stream_error)?;
+    // The filter applies even if there are no values to mask.
+    let masked = masked.or_else(|| filter.as_ref().map(|_| Masked::new([]).0));
+    let our_terminal = (masked.is_some() && filter.is_none()).then(terminal::open_controlling).flatten();
     // Each launcher becomes or starts the program that follows it.
     let mut launchers: Vec<OsString> = Vec::new();
-    if let Some(apart) = apart {
-        launchers.extend(apart.words()?);
+    if let Some(isolation) = isolation {
+        launchers.extend(isolation.launcher_args()?);
     }
-    if ours.is_some() {
-        launchers.extend([OURSELVES, leader::WORD].map(OsString::from));
+    if our_terminal.is_some() {
+        launchers.extend([OURSELVES, leader::SUBCOMMAND].map(OsString::from));
     }
-    let mut all = launchers.iter().chain(words);
-    let mut command = all.next().map(Command::new).ok_or_else(|| local("no command"))?;
-    command.args(all);
-    let mut streams = match (masked, ours) {
+    let mut args = launchers.iter().chain(command_line);
+    let mut command = args.next().map(Command::new).ok_or_else(|| local("no command"))?;
+    command.args(args);
+    let mut streams = match (masked, our_terminal) {
         (None, _) => Streams::default(),
-        (Some(masked), Some(ours)) => Streams::on_a_terminal(masked, ours, &mut command).map_err(failed)?,
-        (Some(masked), None) => Streams::in_pipes(masked, between, &mut command),
+        (Some(masked), Some(our_terminal)) => Streams::with_terminal(masked, our_terminal, &mut command).map_err(stream_error)?,
+        (Some(masked), None) => Streams::with_pipes(masked, filter, &mut command),
     };
     prepare(&mut command);
-    let started = command.spawn();
+    let spawn_result = command.spawn();
     // This holds copies of the values and of the command's streams; the command has its own.
     drop(command);
-    let mut child = match started {
+    let mut child = match spawn_result {
         Ok(child) => child,
         Err(error) => {
             return Ok(not_started(
-                words.first().map_or(OsStr::new(""), OsString::as_os_str),
+                command_line.first().map_or(OsStr::new(""), OsString::as_os_str),
                 &error,
             ));
         }
     };
-    streams.begin(&mut child).map_err(failed)?;
-    let code = follow(&child, arrived, streams.terminal.as_mut())
+    streams.begin(&mut child).map_err(stream_error)?;
+    let code = supervise(&child, received_signals, streams.terminal.as_mut())
         .await
-        .map_err(failed)?;
+        .map_err(stream_error)?;
     streams.end().await?;
     Ok(code)
 }
@@ -146,40 +146,40 @@ pub(crate) async fn run(
 #[derive(Default)]
 struct Streams {
     masked: Option<Arc<Masked>>,
-    /// Looks at the lines that the command gets.
-    between: Option<Arc<dyn LineFilter>>,
+    /// The filter for the command's input and output lines.
+    filter: Option<Arc<dyn LineFilter>>,
     terminal: Option<Terminal>,
-    /// Each copies a stream, and tells whether it masked anything that no terminal shows.
-    copying: Vec<JoinHandle<io::Result<Copied>>>,
-    /// Closed when the command has ended.
-    running: Option<PipeWriter>,
+    /// The threads that copy the output streams. Each reports whether it masked output that does not go to a terminal.
+    copy_threads: Vec<JoinHandle<io::Result<CopyOutcome>>>,
+    /// A pipe that is closed when the command has exited.
+    exit_notifier: Option<PipeWriter>,
 }
 
 impl Streams {
-    fn in_pipes(masked: Masked, between: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
+    fn with_pipes(masked: Masked, filter: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        if between.is_some() {
+        if filter.is_some() {
             command.stdin(Stdio::piped());
         }
         Self {
             masked: Some(Arc::new(masked)),
-            between,
+            filter,
             ..Self::default()
         }
     }
 
-    /// Replaces each stream that is a terminal by the command's own; standard error is a pipe if it leads elsewhere.
-    fn on_a_terminal(masked: Masked, ours: File, command: &mut Command) -> io::Result<Self> {
-        let (terminal, end) = Terminal::like(ours)?;
+    /// Connects each stream that is a terminal to the command's own terminal. Any other standard error becomes a pipe.
+    fn with_terminal(masked: Masked, our_terminal: File, command: &mut Command) -> io::Result<Self> {
+        let (terminal, slave) = Terminal::new(our_terminal)?;
         if io::stdin().is_terminal() {
-            command.stdin(end.try_clone()?);
+            command.stdin(slave.try_clone()?);
         }
         if io::stderr().is_terminal() {
-            command.stderr(end.try_clone()?);
+            command.stderr(slave.try_clone()?);
         } else {
             command.stderr(Stdio::piped());
         }
-        command.stdout(end);
+        command.stdout(slave);
         Ok(Self {
             masked: Some(Arc::new(masked)),
             terminal: Some(terminal),
@@ -187,22 +187,22 @@ impl Streams {
         })
     }
 
-    /// Starts copying.
+    /// Starts the threads that copy the command's streams.
     fn begin(&mut self, child: &mut Child) -> io::Result<()> {
-        let (ended, running) = io::pipe()?;
-        self.running = Some(running);
+        let (ended, exit_notifier) = io::pipe()?;
+        self.exit_notifier = Some(exit_notifier);
         if let Some(terminal) = &mut self.terminal {
-            let shown = terminal.shown()?;
-            messages::begin(terminal.shown()?);
-            terminal.take()?;
-            terminal.type_on(ended.try_clone()?)?;
-            self.copy(shown, io::stdout(), false, ended.try_clone()?);
+            let master = terminal.clone_master()?;
+            messages::begin(terminal.clone_master()?);
+            terminal.enter_raw_mode()?;
+            terminal.forward_input(ended.try_clone()?)?;
+            self.copy(master, io::stdout(), false, ended.try_clone()?);
         }
         let id = i32::try_from(child.id()).ok().map(Pid::from_raw);
-        match (self.between.take(), child.stdin.take(), child.stdout.take()) {
-            (Some(between), Some(input), Some(out)) => {
-                lines::feed(Arc::clone(&between), input, id);
-                self.copy(out.into(), Lines::new(between, io::stdout()), false, ended.try_clone()?);
+        match (self.filter.take(), child.stdin.take(), child.stdout.take()) {
+            (Some(filter), Some(input), Some(out)) => {
+                lines::forward_stdin(Arc::clone(&filter), input, id);
+                self.copy(out.into(), FilteredWriter::new(filter, io::stdout()), false, ended.try_clone()?);
             }
             (_, _, Some(out)) => {
                 self.copy(
@@ -225,37 +225,37 @@ impl Streams {
         if let Some(masked) = self.masked.clone() {
             let copy = move || {
                 let copied = copy::copy(from, to, &masked, &ended, is_data)?;
-                Ok(Copied {
+                Ok(CopyOutcome {
                     has_masked: copied.has_masked && is_data,
                     ..copied
                 })
             };
-            let copying = thread::spawn(copy);
-            self.copying.push(copying);
+            let handle = thread::spawn(copy);
+            self.copy_threads.push(handle);
         }
     }
 
     /// Copies the rest of the output after the command has ended.
     async fn end(mut self) -> Result<(), Error> {
-        drop(self.running.take());
+        drop(self.exit_notifier.take());
         messages::end();
-        let (mut changed, mut is_held) = (false, false);
-        for copying in std::mem::take(&mut self.copying) {
-            let copied = tokio::task::spawn_blocking(move || copying.join()).await;
+        let (mut has_masked, mut is_still_open) = (false, false);
+        for handle in std::mem::take(&mut self.copy_threads) {
+            let copied = tokio::task::spawn_blocking(move || handle.join()).await;
             let copied = copied.map_err(|error| local(error.to_string()))?;
             let copied = copied
                 .map_err(|_| local("a thread that copied the command's output ended by a panic"))?
                 .map_err(|error| local(format!("the command's output: {error}")))?;
-            changed |= copied.has_masked;
-            is_held |= copied.is_held;
+            has_masked |= copied.has_masked;
+            is_still_open |= copied.is_still_open;
         }
-        if is_held {
+        if is_still_open {
             say(
-                "warning: the command has left processes running, whose output is lost; some end at their next line. \
+                "warning: the command has left processes running, whose output is lost; some exit at their next write. \
                  With --no-mask they keep it",
             );
         }
-        if changed {
+        if has_masked {
             say("symbolon masked secrets in output that goes to a file or a pipe; --no-mask leaves them there");
         }
         Ok(())
@@ -263,15 +263,15 @@ impl Streams {
 }
 
 /// Forwards signals until the command ends. Restores our own terminal whenever the command is stopped.
-async fn follow(
+async fn supervise(
     child: &Child,
-    mut arrived: UnboundedReceiver<ReceivedSignal>,
+    mut received_signals: UnboundedReceiver<ReceivedSignal>,
     mut terminal: Option<&mut Terminal>,
 ) -> io::Result<u8> {
     let command = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
     // With a terminal of its own, the command is in another group.
-    let mut group = terminal.is_none().then(Group::watch);
-    let (tell, mut told) = unbounded_channel();
+    let mut group = terminal.is_none().then(GroupSentinel::watch);
+    let (status_sender, mut statuses) = unbounded_channel();
     // Watch for stops only if there is a leader: a terminal that the command shares with us stops both.
     let flags = terminal.as_ref().map(|_| WaitPidFlag::WUNTRACED);
     thread::spawn(move || {
@@ -280,45 +280,45 @@ async fn follow(
                 Err(nix::errno::Errno::EINTR) => continue,
                 status => status,
             };
-            let last = !matches!(status, Ok(WaitStatus::Stopped(..)));
-            if tell.send(status).is_err() || last {
+            let has_exited = !matches!(status, Ok(WaitStatus::Stopped(..)));
+            if status_sender.send(status).is_err() || has_exited {
                 return;
             }
         }
     });
     // This fails if the command has just ended; the next iteration notices.
-    let tell_command = |signal| {
+    let signal_command = |signal| {
         let _ = kill(command, signal);
     };
     loop {
         tokio::select! {
-            Some(status) = told.recv() => match status? {
+            Some(status) = statuses.recv() => match status? {
                 WaitStatus::Exited(_, code) => return Ok(u8::try_from(code).unwrap_or(1)),
                 WaitStatus::Signaled(_, signal, _) => return Ok(code_of_signal(signal)),
                 _ => {
                     if let Some(terminal) = &mut terminal {
-                        terminal.give_back();
+                        terminal.restore_settings();
                         // This returns when the shell resumes this process, or at once if there is no shell to do so.
                         raise(Signal::SIGTSTP)?;
                         terminal.resize()?;
-                        terminal.take()?;
+                        terminal.enter_raw_mode()?;
                     }
-                    tell_command(Signal::SIGCONT);
+                    signal_command(Signal::SIGCONT);
                 }
             },
-            Some(ReceivedSignal { signal, to_all }) = arrived.recv() => match (signal, &mut terminal) {
+            Some(ReceivedSignal { signal, sent_to_group }) = received_signals.recv() => match (signal, &mut terminal) {
                 (Signal::SIGWINCH, Some(terminal)) => terminal.resize()?,
-                (Signal::SIGCONT, Some(terminal)) => terminal.take()?,
+                (Signal::SIGCONT, Some(terminal)) => terminal.enter_raw_mode()?,
                 (Signal::SIGCONT, None) => {}
-                (signal, Some(_)) => tell_command(signal),
-                (_, None) if to_all => {}
+                (signal, Some(_)) => signal_command(signal),
+                (_, None) if sent_to_group => {}
                 (signal, None) => {
-                    let has_it = match &mut group {
-                        Some(group) => group.has_it().await,
+                    let signal_reached_group = match &mut group {
+                        Some(group) => group.signal_reached_group().await,
                         None => false,
                     };
-                    if !has_it {
-                        tell_command(signal);
+                    if !signal_reached_group {
+                        signal_command(signal);
                     }
                 }
             },

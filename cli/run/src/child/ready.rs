@@ -1,4 +1,4 @@
-//! Waits for several streams at once.
+//! Waits until one of two streams is readable.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -7,16 +7,16 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-/// Which of the two streams has data or has ended; neither if `patience` runs out first.
-pub(super) fn ready(one: &impl AsFd, other: &impl AsFd, patience: Option<Duration>) -> io::Result<(bool, bool)> {
-    let patience = patience.map(|patience| Timespec::try_from(patience).map_err(io::Error::other));
-    let patience = patience.transpose()?;
-    let mut both = [PollFd::new(one, PollFlags::IN), PollFd::new(other, PollFlags::IN)];
-    while let Err(error) = poll(&mut both, patience.as_ref()) {
+/// Waits until a stream has data or is closed, and returns a flag for each. Both are false if `timeout` passes first.
+pub(super) fn ready(first: &impl AsFd, second: &impl AsFd, timeout: Option<Duration>) -> io::Result<(bool, bool)> {
+    let timeout = timeout.map(|timeout| Timespec::try_from(timeout).map_err(io::Error::other));
+    let timeout = timeout.transpose()?;
+    let mut poll_fds = [PollFd::new(first, PollFlags::IN), PollFd::new(second, PollFlags::IN)];
+    while let Err(error) = poll(&mut poll_fds, timeout.as_ref()) {
         if error != Errno::INTR {
             return Err(error.into());
         }
     }
-    let [one, other] = both;
-    Ok((!one.revents().is_empty(), !other.revents().is_empty()))
+    let [first, second] = poll_fds;
+    Ok((!first.revents().is_empty(), !second.revents().is_empty()))
 }

@@ -10,8 +10,9 @@ use signal_hook::iterator::exfiltrator::origin::WithOrigin;
 use signal_hook::low_level::siginfo::Cause;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// Signals that end, notify or wake a program, without those that only a terminal sends.
-pub(super) const PASSED_ON: [Signal; 6] = [
+/// The signals that are forwarded: those that terminate, notify or wake a program, except those that only a terminal
+/// sends.
+pub(super) const FORWARDED: [Signal; 6] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -20,42 +21,43 @@ pub(super) const PASSED_ON: [Signal; 6] = [
     Signal::SIGUSR2,
 ];
 
-/// A signal that arrived.
+/// A signal that this process has received.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReceivedSignal {
     pub(super) signal: Signal,
     /// Whether the system sent it to the whole group, including the command, as a terminal does for Ctrl-C.
-    pub(super) to_all: bool,
+    pub(super) sent_to_group: bool,
 }
 
-/// Reports these signals and the forwarded ones, from now on.
+/// Returns a channel that receives the forwarded signals and `others`, from now on.
 pub(crate) fn watch(others: &[Signal]) -> io::Result<UnboundedReceiver<ReceivedSignal>> {
-    let mut signals = SignalsInfo::<WithOrigin>::new(wanted(others))?;
+    let mut signals = SignalsInfo::<WithOrigin>::new(signals_to_handle(others))?;
     symbolon_cli_common::interrupt::start_forwarding();
-    let (tell, told) = unbounded_channel();
+    let (sender, receiver) = unbounded_channel();
     thread::spawn(move || {
         for origin in &mut signals {
             let Ok(signal) = Signal::try_from(origin.signal) else {
                 continue;
             };
-            let to_all = matches!(origin.cause, Cause::Kernel);
-            if tell.send(ReceivedSignal { signal, to_all }).is_err() {
+            let sent_to_group = matches!(origin.cause, Cause::Kernel);
+            if sender.send(ReceivedSignal { signal, sent_to_group }).is_err() {
                 return;
             }
         }
     });
-    Ok(told)
+    Ok(receiver)
 }
 
-/// Leaves out signals that this process was started to ignore, as `nohup` does: the command ignores them too.
-pub(super) fn wanted(others: &[Signal]) -> Vec<c_int> {
-    let all = PASSED_ON.iter().chain(others).copied();
+/// Returns the forwarded signals and `others`, except those that this process was started to ignore, as with `nohup`.
+/// The command ignores those too.
+pub(super) fn signals_to_handle(others: &[Signal]) -> Vec<c_int> {
+    let all = FORWARDED.iter().chain(others).copied();
     all.filter(|signal| !is_ignored(*signal))
         .map(|signal| signal as c_int)
         .collect()
 }
 
-/// Whether this process ignores a signal.
+/// Returns whether this process ignores a signal.
 pub fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

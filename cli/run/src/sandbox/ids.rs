@@ -1,4 +1,4 @@
-//! New namespaces that keep the ids of users and groups.
+//! Creates namespaces in which user and group ids stay the same.
 
 use std::ffi::OsString;
 use std::fs;
@@ -12,8 +12,8 @@ use symbolon_cli_common::failure::{DONE, Error, local, usage};
 
 use crate::child::OURSELVES;
 
-/// First argument that makes this program write the id maps of a new namespace.
-pub(crate) const MAP_WORD: &str = "__map";
+/// The internal subcommand that writes the id maps of a new namespace.
+pub(crate) const MAP_SUBCOMMAND: &str = "__map";
 
 /// Enters a new user namespace, a new mount namespace, and the `others`.
 pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
@@ -26,15 +26,15 @@ pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
         return fs::write("/proc/self/gid_map", format!("{group} {group} 1"));
     }
     // Root needs all ids, because packages have files of many users. Only a process outside may map more than one id.
-    let map = |name: &str| fs::read_to_string(name).map(|map| to_itself(&map));
+    let map = |name: &str| fs::read_to_string(name).map(|map| identity_map(&map));
     let (users, groups) = (map("/proc/self/uid_map")?, map("/proc/self/gid_map")?);
     let mut helper = Command::new(OURSELVES);
-    helper.args([MAP_WORD, &std::process::id().to_string(), &users, &groups]);
+    helper.args([MAP_SUBCOMMAND, &std::process::id().to_string(), &users, &groups]);
     let mut helper = helper.stdin(Stdio::piped()).spawn()?;
     unshare(flags)?;
     // If this program fails before this point, the helper reads nothing and does nothing.
-    if let Some(mut begin) = helper.stdin.take() {
-        begin.write_all(b".")?;
+    if let Some(mut start_signal) = helper.stdin.take() {
+        start_signal.write_all(b".")?;
     }
     match helper.wait()?.success() {
         true => Ok(()),
@@ -42,8 +42,8 @@ pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
     }
 }
 
-/// Maps the ids of this namespace to themselves.
-fn to_itself(map: &str) -> String {
+/// Returns an id map that maps each id of this namespace to itself.
+fn identity_map(map: &str) -> String {
     let lines = map.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
         let (inside, _, count) = (words.next()?, words.next()?, words.next()?);
@@ -53,19 +53,19 @@ fn to_itself(map: &str) -> String {
 }
 
 /// Writes the id maps of a process that has entered its new namespace.
-pub(crate) fn map(words: &[OsString]) -> Result<u8, Error> {
-    let [process, users, groups] = words else {
+pub(crate) fn map(args: &[OsString]) -> Result<u8, Error> {
+    let [process, users, groups] = args else {
         return Err(usage("this verb is for symbolon run"));
     };
     let write = || {
-        let mut begin = Vec::new();
-        io::stdin().read_to_end(&mut begin)?;
-        if begin.is_empty() {
+        let mut start_signal = Vec::new();
+        io::stdin().read_to_end(&mut start_signal)?;
+        if start_signal.is_empty() {
             return Ok(());
         }
-        let of_process = Path::new("/proc").join(process);
-        fs::write(of_process.join("uid_map"), users.as_encoded_bytes())?;
-        fs::write(of_process.join("gid_map"), groups.as_encoded_bytes())
+        let proc_dir = Path::new("/proc").join(process);
+        fs::write(proc_dir.join("uid_map"), users.as_encoded_bytes())?;
+        fs::write(proc_dir.join("gid_map"), groups.as_encoded_bytes())
     };
     write().map_err(|error: io::Error| local(format!("the ids of a new user namespace: {error}")))?;
     Ok(DONE)
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn each_id_is_mapped_to_itself() {
-        assert_eq!(to_itself("         0          0 4294967295\n"), "0 0 4294967295\n");
-        assert_eq!(to_itself("0 1000 1\n1 100000 65536\n"), "0 0 1\n1 1 65536\n");
+        assert_eq!(identity_map("         0          0 4294967295\n"), "0 0 4294967295\n");
+        assert_eq!(identity_map("0 1000 1\n1 100000 65536\n"), "0 0 1\n1 1 65536\n");
     }
 }

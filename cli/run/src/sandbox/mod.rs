@@ -27,23 +27,23 @@ use symbolon_cli_common::failure::{Error, local, usage};
 
 use crate::child::{OURSELVES, not_started};
 
-pub(crate) use ids::{MAP_WORD, map};
-pub(crate) use network::{Doors, Ports, Sockets};
-pub(crate) use network::{SOCKETS_WORD, make_sockets};
+pub(crate) use ids::{MAP_SUBCOMMAND, map};
+pub(crate) use network::{NetworkSockets, Ports, SocketFactory};
+pub(crate) use network::{SOCKETS_SUBCOMMAND, make_sockets};
 
-/// First argument that makes this program a launcher.
-pub(crate) const WORD: &str = "__apart";
+/// The internal subcommand that launches a command in its sandbox.
+pub(crate) const LAUNCH_SUBCOMMAND: &str = "__apart";
 
-/// How a command is isolated.
+/// The sandbox settings for a command.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Isolation {
     /// Files and folders that look empty to the command.
     pub(crate) hidden: Vec<PathBuf>,
-    /// Files that the command finds in place of others.
+    /// Files that are mounted over others, as pairs of the replacement and the original path.
     pub(crate) shown: Vec<(PathBuf, PathBuf)>,
     /// The command's own network, if it gets one.
     pub(crate) network: Option<Network>,
-    /// The only folders in which the command may write, if it is closed in.
+    /// The only directories in which the command may write, under `--lock`.
     pub(crate) writable: Option<Vec<PathBuf>>,
 }
 
@@ -57,21 +57,21 @@ pub(crate) struct Network {
 }
 
 impl Isolation {
-    /// The arguments that start a command in this isolation.
-    pub(crate) fn words(&self) -> Result<[OsString; 3], Error> {
+    /// Returns the arguments that start a command in this sandbox.
+    pub(crate) fn launcher_args(&self) -> Result<[OsString; 3], Error> {
         let text = serde_json::to_string(self).map_err(|error| local(format!("the paths to hide: {error}")))?;
-        Ok([OURSELVES.into(), WORD.into(), text.into()])
+        Ok([OURSELVES.into(), LAUNCH_SUBCOMMAND.into(), text.into()])
     }
 
-    /// Whether this system can isolate a command at all.
+    /// Returns whether this system can isolate a command at all.
     pub(crate) fn is_possible() -> bool {
-        let tried = Self::default().words().map(|[program, words @ ..]| {
+        let result = Self::default().launcher_args().map(|[program, args @ ..]| {
             Command::new(program)
-                .args(words)
+                .args(args)
                 .args([OURSELVES, "--version"])
                 .output()
         });
-        matches!(tried, Ok(Ok(output)) if output.status.success())
+        matches!(result, Ok(Ok(output)) if output.status.success())
     }
 
     fn enter(&self) -> io::Result<()> {
@@ -80,10 +80,10 @@ impl Isolation {
             Some(_) => mounts::sockets()?,
             None => Vec::new(),
         };
-        let of = |own: bool, namespace| if own { namespace } else { CloneFlags::empty() };
+        let flag_if = |enabled: bool, namespace| if enabled { namespace } else { CloneFlags::empty() };
         ids::new_namespaces(
-            of(self.network.is_some(), CloneFlags::CLONE_NEWNET)
-                | of(self.writable.is_some(), CloneFlags::CLONE_NEWIPC),
+            flag_if(self.network.is_some(), CloneFlags::CLONE_NEWNET)
+                | flag_if(self.writable.is_some(), CloneFlags::CLONE_NEWIPC),
         )?;
         if let Some(network) = &self.network {
             network::open(&network.ports, &network.doors)?;
@@ -93,28 +93,28 @@ impl Isolation {
         self.hidden.iter().try_for_each(|path| mounts::cover(path))?;
         mounts::cover_disks()?;
         if let Some(writable) = &self.writable {
-            mounts::close(writable)?;
+            mounts::restrict_writes(writable)?;
         }
-        mounts::close_kernel()?;
+        mounts::protect_kernel_settings()?;
         ids::new_namespaces(CloneFlags::empty())?;
         // Enter the folder again by its name: another mount may be there now.
         std::env::set_current_dir(folder)?;
-        self.writable.as_ref().map_or(Ok(()), |_| mounts::keep_signals_in())
+        self.writable.as_ref().map_or(Ok(()), |_| mounts::restrict_signals())
     }
 }
 
 /// Replaces this process by the command; returns only if that fails.
-pub(crate) fn launch(words: &[OsString]) -> Result<u8, Error> {
-    let not_ours = || usage("this verb is for symbolon run");
-    let [apart, program, arguments @ ..] = words else {
-        return Err(not_ours());
+pub(crate) fn launch(args: &[OsString]) -> Result<u8, Error> {
+    let usage_error = || usage("this verb is for symbolon run");
+    let [isolation, program, arguments @ ..] = args else {
+        return Err(usage_error());
     };
-    let apart: Option<Isolation> = apart.to_str().and_then(|text| serde_json::from_str(text).ok());
-    let apart = apart.ok_or_else(not_ours)?;
-    apart.enter().map_err(|error| {
-        let (what, next) = match (&apart.writable, &apart.network) {
+    let isolation: Option<Isolation> = isolation.to_str().and_then(|text| serde_json::from_str(text).ok());
+    let isolation = isolation.ok_or_else(usage_error)?;
+    isolation.enter().map_err(|error| {
+        let (cause, next) = match (&isolation.writable, &isolation.network) {
             (Some(_), _) => (
-                "it cannot be locked in",
+                "it cannot be sandboxed",
                 "leave out --lock; the command can then reach all hosts, sockets and files that you can",
             ),
             (None, Some(_)) => (
@@ -122,16 +122,16 @@ pub(crate) fn launch(words: &[OsString]) -> Result<u8, Error> {
                 "leave out --own-network; your other programs can then use the command's keys too",
             ),
             (None, None) => (
-                "symbolon's login cannot be hidden from it",
-                "add --no-hide to start it all the same; it can then ask symbolon for every value that you may read",
+                "symbolon's credentials cannot be hidden from it",
+                "add --no-hide to start it anyway; it can then ask symbolon for every value that you may read",
             ),
         };
-        let failed = local(format!("the command was not started, because {what}: {error}"));
+        let launch_error = local(format!("the command was not started, because {cause}: {error}"));
         match error.kind() {
-            io::ErrorKind::PermissionDenied | io::ErrorKind::StorageFull => failed
-                .because("this takes user namespaces, which some containers and AppArmor profiles forbid")
+            io::ErrorKind::PermissionDenied | io::ErrorKind::StorageFull => launch_error
+                .because("this requires user namespaces, which some containers and AppArmor profiles forbid")
                 .next(next),
-            _ => failed,
+            _ => launch_error,
         }
     })?;
     Ok(not_started(program, &Command::new(program).args(arguments).exec()))

@@ -1,4 +1,4 @@
-//! Files that a command cannot read or change.
+//! Mounts that hide files from a command, or make them read-only.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -13,17 +13,17 @@ use nix::unistd::geteuid;
 
 /// Kernel settings that root may change without a capability. Some name programs that the kernel starts outside the
 /// namespace.
-const KERNEL: [&str; 3] = ["/proc/sys", "/proc/sysrq-trigger", "/sys"];
+const KERNEL_SETTINGS: [&str; 3] = ["/proc/sys", "/proc/sysrq-trigger", "/sys"];
 
-/// Folders that a locked command gets empty and for itself, because other programs keep sockets and shared memory
+/// Directories of which a locked command gets its own empty copy, because other programs keep sockets and shared memory
 /// there.
-const PRIVATE: [&str; 5] = ["/run", "/var/run", "/tmp", "/var/tmp", "/dev/shm"];
+const PRIVATE_DIRS: [&str; 5] = ["/run", "/var/run", "/tmp", "/var/tmp", "/dev/shm"];
 
-/// The list of name servers. A locked command gets one that names only the proxy.
-const RESOLVER: &str = "/etc/resolv.conf";
+/// The resolver's configuration file. A locked command gets one that names only the proxy.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Mount options as the kernel shows them.
-const OPTIONS: [(&str, MsFlags); 6] = [
+const MOUNT_OPTIONS: [(&str, MsFlags); 6] = [
     ("nosuid", MsFlags::MS_NOSUID),
     ("nodev", MsFlags::MS_NODEV),
     ("noexec", MsFlags::MS_NOEXEC),
@@ -32,27 +32,27 @@ const OPTIONS: [(&str, MsFlags); 6] = [
     ("relatime", MsFlags::MS_RELATIME),
 ];
 
-fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
+fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Makes a file or folder look empty. A path that does not exist needs no cover.
 pub(super) fn cover(path: &Path) -> io::Result<()> {
-    let Ok(found) = fs::metadata(path) else {
+    let Ok(metadata) = fs::metadata(path) else {
         return Ok(());
     };
-    let covered = if found.is_dir() {
+    let covered = if metadata.is_dir() {
         let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
         mount(Some("tmpfs"), path, Some("tmpfs"), flags, Some("size=4k,mode=0555"))
     } else {
         bind(Path::new("/dev/null"), path)
     };
-    covered.map_err(io::Error::from).map_err(at(path))
+    covered.map_err(io::Error::from).map_err(with_path(path))
 }
 
 /// Shows one file in place of another.
 pub(super) fn replace(new: &Path, old: &Path) -> io::Result<()> {
-    bind(new, old).map_err(io::Error::from).map_err(at(old))
+    bind(new, old).map_err(io::Error::from).map_err(with_path(old))
 }
 
 fn bind(source: &Path, path: &Path) -> nix::Result<()> {
@@ -82,74 +82,74 @@ pub(super) fn cover_disks() -> io::Result<()> {
 }
 
 /// Makes kernel settings read-only for root.
-pub(super) fn close_kernel() -> io::Result<()> {
+pub(super) fn protect_kernel_settings() -> io::Result<()> {
     if !geteuid().is_root() {
         return Ok(());
     }
-    for path in KERNEL.map(Path::new).into_iter().filter(|path| path.exists()) {
-        bind(path, path).map_err(io::Error::from).map_err(at(path))?;
+    for path in KERNEL_SETTINGS.map(Path::new).into_iter().filter(|path| path.exists()) {
+        bind(path, path).map_err(io::Error::from).map_err(with_path(path))?;
     }
     for (path, flags) in mounts()? {
-        if KERNEL.iter().any(|kernel| path == Path::new(kernel)) {
-            read_only(&path, flags)?;
+        if KERNEL_SETTINGS.iter().any(|kernel| path == Path::new(kernel)) {
+            remount_read_only(&path, flags)?;
         }
     }
     Ok(())
 }
 
-/// The sockets through which other programs take commands: Docker, systemd, D-Bus, SSH agents. Sockets in private
-/// folders are hidden already.
+/// Returns the Unix sockets through which other programs take commands: Docker, systemd, D-Bus, SSH agents. Sockets in
+/// private directories are left out, because they are already hidden.
 pub(super) fn sockets() -> io::Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/net/unix")?;
     let paths = table
         .lines()
-        .filter_map(|line| line.find(" /").map(|at| line.split_at(at + 1).1));
+        .filter_map(|line| line.find(" /").map(|index| line.split_at(index + 1).1));
     let paths = paths
         .map(PathBuf::from)
-        .filter(|path| !PRIVATE.iter().any(|private| path.starts_with(private)));
+        .filter(|path| !PRIVATE_DIRS.iter().any(|private| path.starts_with(private)));
     Ok(paths.collect())
 }
 
 /// Makes all files read-only except in these folders, and gives the command empty folders for temporary files.
-pub(super) fn close(writable: &[PathBuf]) -> io::Result<()> {
+pub(super) fn restrict_writes(writable: &[PathBuf]) -> io::Result<()> {
     // Open them before a private folder covers them.
     let open = |path: &PathBuf| {
         let open = OpenOptions::new()
             .read(true)
             .custom_flags(OFlag::O_PATH.bits())
             .open(path);
-        open.map(|open| (open, path.clone())).map_err(at(path))
+        open.map(|open| (open, path.clone())).map_err(with_path(path))
     };
-    let kept: Vec<(File, PathBuf)> = writable.iter().map(open).collect::<io::Result<_>>()?;
-    let resolver = fs::canonicalize(RESOLVER).ok();
-    for folder in PRIVATE.map(Path::new) {
+    let writable_dirs: Vec<(File, PathBuf)> = writable.iter().map(open).collect::<io::Result<_>>()?;
+    let resolver = fs::canonicalize(RESOLV_CONF).ok();
+    for folder in PRIVATE_DIRS.map(Path::new) {
         if folder.is_dir() && !folder.is_symlink() {
             let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
             let covered = mount(Some("tmpfs"), folder, Some("tmpfs"), flags, Some("mode=1777"));
-            covered.map_err(io::Error::from).map_err(at(folder))?;
+            covered.map_err(io::Error::from).map_err(with_path(folder))?;
         }
     }
-    for (open, path) in &kept {
-        fs::create_dir_all(path).map_err(at(path))?;
+    for (open, path) in &writable_dirs {
+        fs::create_dir_all(path).map_err(with_path(path))?;
         let source = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
-        bind(&source, path).map_err(io::Error::from).map_err(at(path))?;
+        bind(&source, path).map_err(io::Error::from).map_err(with_path(path))?;
     }
     if let Some(resolver) = resolver {
-        ask_the_proxy(&resolver).map_err(at(&resolver))?;
+        use_proxy_for_dns(&resolver).map_err(with_path(&resolver))?;
     }
-    let stays = |path: &Path| {
-        let kept = kept.iter().map(|(_, kept)| kept.as_path());
-        kept.chain(PRIVATE.map(Path::new)).any(|kept| path.starts_with(kept)) || path.starts_with("/proc")
+    let stays_writable = |path: &Path| {
+        let dirs = writable_dirs.iter().map(|(_, dir)| dir.as_path());
+        dirs.chain(PRIVATE_DIRS.map(Path::new)).any(|dir| path.starts_with(dir)) || path.starts_with("/proc")
     };
-    for (path, flags) in mounts()?.into_iter().filter(|(path, _)| !stays(path)) {
-        read_only(&path, flags)?;
+    for (path, flags) in mounts()?.into_iter().filter(|(path, _)| !stays_writable(path)) {
+        remount_read_only(&path, flags)?;
     }
     Ok(())
 }
 
 /// Keeps the command from signalling other processes, on kernels that have Landlock. Landlock does not limit files here:
 /// it would forbid all mounts, and with them the sandboxes that agents set up for their own commands.
-pub(super) fn keep_signals_in() -> io::Result<()> {
+pub(super) fn restrict_signals() -> io::Result<()> {
     let rules = || Ruleset::default().scope(Scope::Signal)?.create()?.restrict_self();
     rules()
         .map(|_| ())
@@ -157,7 +157,7 @@ pub(super) fn keep_signals_in() -> io::Result<()> {
 }
 
 /// Makes the proxy the only name server.
-fn ask_the_proxy(resolver: &Path) -> io::Result<()> {
+fn use_proxy_for_dns(resolver: &Path) -> io::Result<()> {
     let text = "nameserver 127.0.0.1\n";
     if resolver.exists() {
         let own = Path::new("/tmp/.resolv.conf");
@@ -169,7 +169,7 @@ fn ask_the_proxy(resolver: &Path) -> io::Result<()> {
     fs::write(resolver, text)
 }
 
-fn read_only(path: &Path, flags: MsFlags) -> io::Result<()> {
+fn remount_read_only(path: &Path, flags: MsFlags) -> io::Result<()> {
     // Keep the present flags: the kernel does not allow clearing them.
     let flags = flags | MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
     match mount(None::<&str>, path, None::<&str>, flags, None::<&str>).map_err(io::Error::from) {
@@ -179,22 +179,22 @@ fn read_only(path: &Path, flags: MsFlags) -> io::Result<()> {
         {
             Ok(())
         }
-        done => done.map_err(at(path)),
+        result => result.map_err(with_path(path)),
     }
 }
 
-/// All mounts, with their flags.
+/// Returns all mount points, with their flags.
 fn mounts() -> io::Result<Vec<(PathBuf, MsFlags)>> {
     let table = fs::read_to_string("/proc/self/mountinfo")?;
-    Ok(table.lines().filter_map(parse).collect())
+    Ok(table.lines().filter_map(parse_mount).collect())
 }
 
-fn parse(line: &str) -> Option<(PathBuf, MsFlags)> {
+fn parse_mount(line: &str) -> Option<(PathBuf, MsFlags)> {
     let mut columns = line.split(' ').skip(4);
     let (path, options) = (columns.next()?, columns.next()?);
     let flags = options
         .split(',')
-        .filter_map(|option| OPTIONS.iter().find(|(name, _)| *name == option));
+        .filter_map(|option| MOUNT_OPTIONS.iter().find(|(name, _)| *name == option));
     let path = path
         .replace("\\040", " ")
         .replace("\\011", "\t")
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_mount_has_its_path_and_flags() {
         let line = r"36 35 98:0 / /mnt/my\040disk rw,nosuid,noatime master:1 - ext3 /dev/root rw,errors=continue";
-        let (path, flags) = parse(line).unwrap();
+        let (path, flags) = parse_mount(line).unwrap();
         assert_eq!(
             (path, flags),
             ("/mnt/my disk".into(), MsFlags::MS_NOSUID | MsFlags::MS_NOATIME)

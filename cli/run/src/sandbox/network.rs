@@ -17,10 +17,10 @@ use symbolon_cli_common::failure::{DONE, Error, local};
 use super::sockets;
 use crate::child::OURSELVES;
 
-/// First argument that makes this program create sockets.
-pub(crate) const SOCKETS_WORD: &str = "__sockets";
+/// The internal subcommand that creates sockets in the command's network.
+pub(crate) const SOCKETS_SUBCOMMAND: &str = "__sockets";
 
-/// The loopback device, the first of each network.
+/// The index of the loopback device, which is the first device of each network.
 const LOOPBACK: u32 = 1;
 
 /// Ports in the command's network.
@@ -34,23 +34,23 @@ pub(crate) struct Ports {
     pub(crate) served: Vec<u16>,
 }
 
-/// Sockets in the command's network that this program holds.
-pub(crate) struct Doors {
-    /// Receives DNS queries.
-    pub(crate) names: UdpSocket,
-    /// For clients that are set up to use the proxy.
+/// The sockets in the command's network that this program holds.
+pub(crate) struct NetworkSockets {
+    /// The socket that receives DNS queries.
+    pub(crate) dns: UdpSocket,
+    /// The listener for clients that are configured to use the proxy.
     pub(crate) proxy: TcpListener,
-    /// For all other clients.
+    /// The listeners for all other clients, one for each port.
     pub(crate) any: Vec<TcpListener>,
-    /// Creates more sockets, for connections to the command's own servers.
-    pub(crate) more: Sockets,
+    /// The source of more sockets, for connections to the command's own servers.
+    pub(crate) factory: SocketFactory,
 }
 
-/// Creates sockets in the command's network.
-pub(crate) struct Sockets(UnixStream);
+/// A connection to the helper process that creates sockets in the command's network.
+pub(crate) struct SocketFactory(UnixStream);
 
-impl Sockets {
-    /// A new socket, not yet connected.
+impl SocketFactory {
+    /// Returns a new socket that is not connected yet.
     pub(crate) fn new_socket(&mut self) -> io::Result<TcpStream> {
         self.0.write_all(b".")?;
         let socket = sockets::receive(&self.0)?.pop();
@@ -60,48 +60,48 @@ impl Sockets {
     }
 }
 
-impl Doors {
+impl NetworkSockets {
     /// Waits for the launcher to hand over the sockets.
-    pub(crate) fn of_command(launcher: &UnixListener) -> io::Result<Self> {
+    pub(crate) fn receive_from_launcher(launcher: &UnixListener) -> io::Result<Self> {
         let (launcher, _) = launcher.accept()?;
         let mut sockets = sockets::receive(&launcher)?.into_iter();
         let missing = || io::Error::other("the launcher did not hand over its sockets");
         Ok(Self {
-            names: sockets.next().ok_or_else(missing)?.into(),
+            dns: sockets.next().ok_or_else(missing)?.into(),
             proxy: sockets.next().ok_or_else(missing)?.into(),
             any: sockets.map(TcpListener::from).collect(),
-            more: Sockets(launcher),
+            factory: SocketFactory(launcher),
         })
     }
 }
 
 /// Sets up the network of this process, and hands over its sockets.
-pub(super) fn open(ports: &Ports, doors: &Path) -> io::Result<()> {
-    let to = UnixStream::connect(doors)?;
+pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
+    let parent = UnixStream::connect(handover_socket)?;
     // Protocol 0 is routing (`NETLINK_ROUTE`).
     let netlink = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     bind(&netlink, &SocketAddrNetlink::new(0, 0))?;
-    ask(&netlink, &loopback_up())?;
-    ask(&netlink, &all_here())?;
+    send_netlink(&netlink, &loopback_up())?;
+    send_netlink(&netlink, &route_all_to_loopback())?;
     // The command's own servers may use any remaining port, even below 1024.
     fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
 
-    let names = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 53))?;
+    let dns = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 53))?;
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.proxy))?;
     let any = ports
         .any
         .iter()
         .map(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)));
     let any = any.collect::<io::Result<Vec<_>>>()?;
-    let mut all = vec![names.as_fd(), proxy.as_fd()];
-    all.extend(any.iter().map(AsFd::as_fd));
-    sockets::send(&to, &all)?;
+    let mut descriptors = vec![dns.as_fd(), proxy.as_fd()];
+    descriptors.extend(any.iter().map(AsFd::as_fd));
+    sockets::send(&parent, &descriptors)?;
     if ports.served.is_empty() {
         return Ok(());
     }
     let helper = Command::new(OURSELVES)
-        .args([SOCKETS_WORD, "start"])
-        .stdin(OwnedFd::from(to))
+        .args([SOCKETS_SUBCOMMAND, "start"])
+        .stdin(OwnedFd::from(parent))
         .status()?;
     if helper.success() {
         Ok(())
@@ -112,30 +112,30 @@ pub(super) fn open(ports: &Ports, doors: &Path) -> io::Result<()> {
 
 /// Creates a socket for each request on standard input. The process is detached from its parent, because the command
 /// must not find a child that it did not start.
-pub(crate) fn make_sockets(words: &[OsString]) -> Result<u8, Error> {
-    let failed = |error: io::Error| local(format!("sockets of the command's network: {error}"));
-    if !words.is_empty() {
+pub(crate) fn make_sockets(args: &[OsString]) -> Result<u8, Error> {
+    let socket_error = |error: io::Error| local(format!("sockets of the command's network: {error}"));
+    if !args.is_empty() {
         let mut helper = Command::new(OURSELVES);
         helper
-            .arg(SOCKETS_WORD)
+            .arg(SOCKETS_SUBCOMMAND)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(failed)?;
+            .map_err(socket_error)?;
         return Ok(DONE);
     }
-    let asking = io::stdin().as_fd().try_clone_to_owned().map_err(failed)?;
-    let mut asking = UnixStream::from(asking);
-    while asking.read(&mut [0]).map_err(failed)? > 0 {
+    let requests = io::stdin().as_fd().try_clone_to_owned().map_err(socket_error)?;
+    let mut requests = UnixStream::from(requests);
+    while requests.read(&mut [0]).map_err(socket_error)? > 0 {
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-        let socket = socket.map_err(|error| failed(error.into()))?;
-        sockets::send(&asking, &[socket.as_fd()]).map_err(failed)?;
+        let socket = socket.map_err(|error| socket_error(error.into()))?;
+        sockets::send(&requests, &[socket.as_fd()]).map_err(socket_error)?;
     }
     Ok(DONE)
 }
 
 /// Sends a message and checks the kernel's answer.
-fn ask(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
+fn send_netlink(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
     send(netlink, message, SendFlags::empty())?;
     let mut answer = [0; 256];
     let (read, _) = recv(netlink, &mut answer[..], RecvFlags::empty())?;
@@ -151,19 +151,19 @@ fn ask(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
     }
 }
 
-/// A request to the kernel's routing (rtnetlink(7)) that asks for an answer.
+/// Builds a routing request for the kernel (rtnetlink(7)) that asks for an acknowledgement.
 fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
-    const REQUEST_AND_ANSWER: u16 = 0x1 | 0x4;
+    const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
     let length = 16 + body.len() as u32;
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
-    message.extend((REQUEST_AND_ANSWER | flags).to_ne_bytes());
+    message.extend((REQUEST_AND_ACK | flags).to_ne_bytes());
     message.extend([0; 8]);
     message.extend(body);
     message
 }
 
-/// `ip link set lo up`.
+/// Builds the request for `ip link set lo up`.
 fn loopback_up() -> Vec<u8> {
     const NEW_LINK: u16 = 16;
     const UP: u32 = 1;
@@ -174,8 +174,8 @@ fn loopback_up() -> Vec<u8> {
     message(NEW_LINK, 0, &body)
 }
 
-/// `ip route add local 0.0.0.0/0 dev lo`.
-fn all_here() -> Vec<u8> {
+/// Builds the request for `ip route add local 0.0.0.0/0 dev lo`.
+fn route_all_to_loopback() -> Vec<u8> {
     const NEW_ROUTE: u16 = 24;
     const CREATE: u16 = 0x400;
     const IPV4: u8 = 2;

@@ -10,7 +10,7 @@ use rustix::net::{
     recvmsg, sendmsg,
 };
 
-/// Most sockets in one message.
+/// The maximum number of sockets in one message.
 pub(super) const MAX: usize = 64;
 
 pub(super) fn send(to: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
@@ -47,11 +47,11 @@ mod tests {
 
     #[test]
     fn a_socket_works_where_it_arrives() {
-        let (one, other) = UnixStream::pair().unwrap();
+        let (sender, receiver) = UnixStream::pair().unwrap();
         let (mut here, there) = UnixStream::pair().unwrap();
-        send(&one, &[there.as_fd()]).unwrap();
+        send(&sender, &[there.as_fd()]).unwrap();
         drop(there);
-        let received = receive(&other).unwrap().pop().unwrap();
+        let received = receive(&receiver).unwrap().pop().unwrap();
         UnixStream::from(received).write_all(b"hello").unwrap();
         let mut text = String::new();
         here.read_to_string(&mut text).unwrap();
