@@ -1,4 +1,4 @@
-//! What a gateway checks before it begins, renews, ends or lists leases.
+//! Handles the requests that create, renew, revoke and list leases, and checks their authorization.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use tokio::time::{Instant, timeout};
 
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
-use crate::limits::{FIRST_TERM_S, OTHERS_WITHIN, OUTAGE_S, TERM_S_MAX, TERM_S_MIN, VOUCHER_S, WORK_WITHIN};
-use crate::messages::{Granted, LIST, LeaseId, Listing, Login};
+use crate::limits::{INITIAL_TTL_S, DEPENDENCY_TIMEOUT, OUTAGE_GRACE_S, TERM_S_MAX, TERM_S_MIN, VOUCHER_AGE_S_MAX, DATABASE_TIMEOUT};
+use crate::messages::{LeaseResponse, LIST_MARK, LeaseId, Listing, Login};
 use crate::records::told;
 use crate::roles::{Role, RoleName, parse, path_of};
 use crate::{is_outage, line, lock};
 
-/// Letters of a password. The program chooses it, and must not open the account to others.
-const PASSWORD: std::ops::RangeInclusive<usize> = 32..=128;
+/// The allowed length of a password. The program chooses the password, and must not open the account to others with a
+/// weak one.
+const PASSWORD_LENGTH: std::ops::RangeInclusive<usize> = 32..=128;
 
 impl Gateway {
     pub(crate) async fn begin(
@@ -25,13 +26,13 @@ impl Gateway {
         token: &str,
         lease_id: LeaseId,
         password: &Password,
-    ) -> Result<Granted<Login>, Error> {
+    ) -> Result<LeaseResponse<Login>, Error> {
         let vouched = self.vouched(token, &lease_id.role.path(), &lease_id.mark())?;
         let text = password.expose();
-        if !PASSWORD.contains(&text.len())
+        if !PASSWORD_LENGTH.contains(&text.len())
             || !text
                 .bytes()
-                .all(|letter| letter.is_ascii_alphanumeric() || letter == b'-')
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         {
             return Err(Error::new(
                 Code::Malformed,
@@ -40,19 +41,19 @@ impl Gateway {
         }
         let served = self.served(&lease_id.role.database)?;
         let role = self.role(&lease_id.role).await?;
-        self.set_clock().await;
-        let until = Instant::now() + WORK_WITHIN;
-        fresh(self.age_s(&vouched))?;
-        let new = New {
+        self.sync_clock().await;
+        let until = Instant::now() + DATABASE_TIMEOUT;
+        check_voucher_age(self.age_s(&vouched))?;
+        let new_lease = New {
             id: &lease_id.id,
             holder: &holder(&vouched, &lease_id.role),
             like: &role.like,
             password,
-            term_s: role.for_s.min(FIRST_TERM_S),
+            term_s: role.for_s.min(INITIAL_TTL_S),
             now_s: self.now_ms() / 1000,
             options: role.options(),
         };
-        let created = served.work(until, &new, |lender, new| Box::pin(lender.make(new))).await;
+        let created = served.run_queued(until, &new_lease, |lender, new_lease| Box::pin(lender.make(new_lease))).await;
         let problem = match &created {
             Ok(Created { missing, .. }) => missing.first().map(|first| {
                 let (count, first) = (missing.len(), line(&told(first.clone())));
@@ -65,11 +66,11 @@ impl Gateway {
             Err(error) if error.code != Code::Local => return Err(error.clone()),
             Err(error) => Some(format!("cannot make leases of {}: {}", lease_id.role, line(error))),
         };
-        let mut seen = lock(&served.seen);
-        seen.note_role(&lease_id.role.role, problem.clone());
+        let mut report = lock(&served.last_seen);
+        report.note_role(&lease_id.role.role, problem.clone());
         let account = created?.account;
-        seen.begun += 1;
-        Ok(Granted {
+        report.begun += 1;
+        Ok(LeaseResponse {
             lease_id,
             lease_duration: account.left_s(),
             data: Login { username: account.name },
@@ -77,35 +78,35 @@ impl Gateway {
         })
     }
 
-    pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<Granted<()>, Error> {
+    pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<LeaseResponse<()>, Error> {
         let vouched = self.vouched(token, &lease_id.role.path(), &lease_id.mark())?;
         let served = self.served(&lease_id.role.database)?;
         let term_s = match self.role(&lease_id.role).await {
             Ok(role) => {
-                self.set_clock().await;
-                fresh(self.age_s(&vouched)).map(|()| role.for_s)?
+                self.sync_clock().await;
+                check_voucher_age(self.age_s(&vouched)).map(|()| role.for_s)?
             }
             Err(error) if !is_outage(&error) => {
                 // A later outage must not bring back a role that was removed or cannot be read.
-                lock(&self.terms).remove(&lease_id.role);
+                lock(&self.role_ttls).remove(&lease_id.role);
                 return Err(error);
             }
-            // Then the program cannot get a new voucher either.
+            // During an outage, the program cannot get a new voucher either.
             Err(error) => {
-                let known = lock(&self.terms).get(&lease_id.role).copied();
-                known
-                    .and_then(|term_s| in_outage(term_s, self.age_s(&vouched)))
+                let last_ttl_s = lock(&self.role_ttls).get(&lease_id.role).copied();
+                last_ttl_s
+                    .and_then(|term_s| ttl_during_outage(term_s, self.age_s(&vouched)))
                     .ok_or(error)?
             }
         };
-        let asked = (&lease_id.id, holder(&vouched, &lease_id.role));
-        let until = Instant::now() + WORK_WITHIN;
+        let arguments = (&lease_id.id, holder(&vouched, &lease_id.role));
+        let until = Instant::now() + DATABASE_TIMEOUT;
         let lease_duration = served
-            .work(until, &asked, |lender, (id, holder)| {
+            .run_queued(until, &arguments, |lender, (id, holder)| {
                 Box::pin(lender.renew(id, holder, term_s))
             })
             .await?;
-        Ok(Granted {
+        Ok(LeaseResponse {
             lease_id,
             lease_duration,
             data: (),
@@ -116,41 +117,41 @@ impl Gateway {
     pub(crate) async fn revoke(&self, token: &str, lease_id: &LeaseId) -> Result<(), Error> {
         let database = &lease_id.role.database;
         let holder = match self.vouched(token, &lease_id.role.path(), &lease_id.mark()) {
-            // However old: its holder may have lost the right.
+            // A voucher of any age is accepted here, because the holder may have lost access.
             Ok(vouched) => Some(holder(&vouched, &lease_id.role)),
-            Err(_) => self.operator(token, database, &lease_id.revoked()).map(|()| None)?,
+            Err(_) => self.authorize_operator(token, database, &lease_id.revocation_mark()).map(|()| None)?,
         };
-        let (served, asked) = (self.served(database)?, (&lease_id.id, holder));
-        let until = Instant::now() + WORK_WITHIN;
+        let (served, arguments) = (self.served(database)?, (&lease_id.id, holder));
+        let until = Instant::now() + DATABASE_TIMEOUT;
         served
-            .work(until, &asked, |lender, (id, holder)| {
+            .run_queued(until, &arguments, |lender, (id, holder)| {
                 Box::pin(lender.end(id, holder.as_ref()))
             })
             .await
     }
 
     pub(crate) async fn list(&self, token: &str, database: &str) -> Result<Listing, Error> {
-        self.operator(token, database, LIST)?;
+        self.authorize_operator(token, database, LIST_MARK)?;
         let served = self.served(database)?;
-        let found = served
-            .work(Instant::now() + OTHERS_WITHIN, &(), |lender, ()| {
+        let accounts = served
+            .run_queued(Instant::now() + DEPENDENCY_TIMEOUT, &(), |lender, ()| {
                 Box::pin(lender.list())
             })
             .await;
-        let mut seen = lock(&served.seen);
-        seen.note(found);
-        Ok(seen.listing())
+        let mut report = lock(&served.last_seen);
+        report.note(accounts);
+        Ok(report.listing())
     }
 
     fn vouched(&self, token: &str, path: &str, mark: &str) -> Result<Vouched, Error> {
         let checked = Voucher::parse(token).and_then(|voucher| self.cluster.client.check(&voucher, path, mark));
-        checked.map_err(|bad| refused(&bad.to_string()))
+        checked.map_err(|error| voucher_rejected(&error.to_string()))
     }
 
     /// Fails unless the caller may list and revoke this database's leases.
-    fn operator(&self, token: &str, database: &str, mark: &str) -> Result<(), Error> {
+    fn authorize_operator(&self, token: &str, database: &str, mark: &str) -> Result<(), Error> {
         let vouched = self.vouched(token, &path_of(database), mark)?;
-        fresh(self.age_s(&vouched))
+        check_voucher_age(self.age_s(&vouched))
     }
 
     fn age_s(&self, vouched: &Vouched) -> u64 {
@@ -173,16 +174,16 @@ impl Gateway {
         })
     }
 
-    /// The role as it is now, whichever version the program has read.
+    /// Reads the current version of a role, regardless of which version the program has read.
     async fn role(&self, name: &RoleName) -> Result<Role, Error> {
         let path = name.path();
-        let silent = |_| Error::new(Code::NoQuorum, "the cluster does not answer the gateway").next("symbolon status");
-        let opened = timeout(OTHERS_WITHIN, self.cluster.client.get(&path, None, "gateway"))
+        let timed_out = |_| Error::new(Code::NoQuorum, "the cluster does not answer the gateway").next("symbolon status");
+        let opened = timeout(DEPENDENCY_TIMEOUT, self.cluster.client.get(&path, None, "gateway"))
             .await
-            .map_err(silent)??;
+            .map_err(timed_out)??;
         let mut role: Role = parse(&path, &opened)?;
         role.for_s = role.for_s.clamp(TERM_S_MIN, TERM_S_MAX);
-        lock(&self.terms).insert(name.clone(), role.for_s);
+        lock(&self.role_ttls).insert(name.clone(), role.for_s);
         Ok(role)
     }
 }
@@ -190,39 +191,41 @@ impl Gateway {
 fn holder(vouched: &Vouched, role: &RoleName) -> Holder {
     Holder {
         principal: hex::encode(&vouched.principal),
-        key: short(&vouched.key),
+        key: short_fingerprint(&vouched.key),
         role: role.role.clone(),
         name: vouched.name.clone(),
     }
 }
 
-/// A fingerprint as accounts keep it. It only tells keys of one principal apart.
-pub(crate) fn short(fingerprint: &[u8]) -> String {
+/// Shortens a key fingerprint to the form that is stored with accounts. It only has to distinguish the keys of one
+/// principal.
+pub(crate) fn short_fingerprint(fingerprint: &[u8]) -> String {
     hex::encode(fingerprint.get(..8).unwrap_or(fingerprint))
 }
 
-fn refused(why: &str) -> Error {
+fn voucher_rejected(reason: &str) -> Error {
     Error::new(
         Code::BadSignature,
-        "the gateway does not accept the proof of this right",
+        "the gateway does not accept the proof of this permission",
     )
-    .because(why)
+    .because(reason)
     .next("run the command again; if it fails again: symbolon doctor")
 }
 
-fn fresh(age_s: u64) -> Result<(), Error> {
-    let is_fresh = age_s <= VOUCHER_S;
+fn check_voucher_age(age_s: u64) -> Result<(), Error> {
+    let is_fresh = age_s <= VOUCHER_AGE_S_MAX;
     #[cfg(feature = "sabotage")]
     let is_fresh = is_fresh || symbolon_sabotage::Bug::VoucherOfAnyAge.on();
     match is_fresh {
         true => Ok(()),
-        false => Err(refused(&format!("it is {age_s} s old, and counts for {VOUCHER_S} s"))),
+        false => Err(voucher_rejected(&format!("it is {age_s} s old, and is valid for only {VOUCHER_AGE_S_MAX} s"))),
     }
 }
 
-/// The term that an old voucher still earns while the cluster does not answer.
-fn in_outage(term_s: u64, age_s: u64) -> Option<u64> {
-    Some(term_s.min(OUTAGE_S.checked_sub(age_s)?))
+/// Returns the TTL that an old voucher still grants while the cluster does not answer, or `None` if the voucher is too
+/// old.
+fn ttl_during_outage(term_s: u64, age_s: u64) -> Option<u64> {
+    Some(term_s.min(OUTAGE_GRACE_S.checked_sub(age_s)?))
 }
 
 #[cfg(test)]
@@ -231,14 +234,14 @@ mod tests {
 
     #[test]
     fn a_voucher_counts_for_a_minute() {
-        fresh(60).unwrap();
-        assert_eq!(fresh(61).unwrap_err().code, Code::BadSignature);
+        check_voucher_age(60).unwrap();
+        assert_eq!(check_voucher_age(61).unwrap_err().code, Code::BadSignature);
     }
 
     #[test]
     fn without_the_cluster_no_term_ends_later_than_an_hour_after_its_voucher() {
         assert_eq!(
-            [100, 3_000, 3_601].map(|age_s| in_outage(900, age_s)),
+            [100, 3_000, 3_601].map(|age_s| ttl_during_outage(900, age_s)),
             [Some(900), Some(600), None]
         );
     }

@@ -1,4 +1,4 @@
-//! Sends a request to whichever gateway answers. Each must prove the key that its record names.
+//! Sends a request to whichever gateway answers. Each gateway must prove that it has the key named in its record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +20,16 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::limits::{ANSWER_BYTES_MAX, ANSWER_WITHIN, CONNECT_WITHIN};
-use crate::messages::{HEALTH, HTTP_1, Refused, TOKEN};
+use crate::limits::{ANSWER_BYTES_MAX, RESPONSE_TIMEOUT, CONNECT_TIMEOUT};
+use crate::messages::{HEALTH_PATH, HTTP_1, ErrorResponse, TOKEN_HEADER};
 use crate::roles::Contact;
 
-/// How long a gateway may take for its handshake before the next one is tried beside it.
+/// How long a gateway may take for its handshake before the next gateway is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-type Broken = Box<dyn std::error::Error + Send + Sync>;
+type TransportError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A request that may be sent twice.
+/// An idempotent request to a gateway.
 pub(crate) struct Request<'a, B> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a str,
@@ -37,123 +37,124 @@ pub(crate) struct Request<'a, B> {
     pub(crate) body: B,
 }
 
-/// The databases that one gateway serves.
+/// Returns the names of the databases that a gateway serves.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the gateway does not answer.
 pub async fn served_by(identity: &Identity, gateway: &Contact) -> Result<Vec<String>, Error> {
     let request = Request {
         method: "GET",
-        path: HEALTH,
+        path: HEALTH_PATH,
         voucher: None,
         body: (),
     };
-    request.to_any(identity, std::slice::from_ref(gateway)).await
+    request.send_to_any(identity, std::slice::from_ref(gateway)).await
 }
 
 impl<B: Serialize> Request<'_, B> {
-    /// The first good answer. Otherwise a gateway's own error says more than another one's silence.
-    pub(crate) async fn to_any<T: DeserializeOwned>(
+    /// Tries the gateways until one succeeds. If all fail, an error that a gateway returned is preferred to connection
+    /// failures, because it says more.
+    pub(crate) async fn send_to_any<T: DeserializeOwned>(
         &self,
         identity: &Identity,
         gateways: &[Contact],
     ) -> Result<T, Error> {
-        let mut left: Vec<&Contact> = gateways.iter().collect();
-        left.shuffle(&mut rand::rng());
-        let (mut silent, mut refused) = (Vec::new(), None);
-        while let Some((gateway, stream)) = first(identity, &mut left, &mut silent).await {
-            match within(ANSWER_WITHIN, self.on(gateway, stream)).await {
+        let mut untried: Vec<&Contact> = gateways.iter().collect();
+        untried.shuffle(&mut rand::rng());
+        let (mut failures, mut rejection) = (Vec::new(), None);
+        while let Some((gateway, stream)) = connect_to_first(identity, &mut untried, &mut failures).await {
+            match with_timeout(RESPONSE_TIMEOUT, self.send_over(gateway, stream)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) if error.code == Code::LeaseOver => return Err(error),
-                Ok(Err(error)) => refused = Some(error.because(format!("says the gateway {}", gateway.name))),
-                Err(why) => silent.push(gateway.failed(&why)),
+                Ok(Err(error)) => rejection = Some(error.because(format!("says the gateway {}", gateway.name))),
+                Err(cause) => failures.push(gateway.describe_failure(&cause)),
             }
         }
-        let nobody = match gateways.is_empty() {
+        let no_gateway = match gateways.is_empty() {
             true => Error::new(Code::NoGateway, "no gateway has begun to serve this database")
                 .next("symbolon database add … --gateway NAME, then on its machine: sudo symbolon gateway install"),
             false => Error::new(Code::NoGateway, "no gateway answers")
                 .next("on its machine: systemctl status symbolon-gateway; if the address is wrong: symbolon gateway install --address"),
         };
-        Err(refused.unwrap_or_else(|| silent.into_iter().fold(nobody, Error::because)))
+        Err(rejection.unwrap_or_else(|| failures.into_iter().fold(no_gateway, Error::because)))
     }
 
-    async fn on<T: DeserializeOwned>(
+    async fn send_over<T: DeserializeOwned>(
         &self,
         gateway: &Contact,
         stream: TlsStream<TcpStream>,
-    ) -> Result<Result<T, Error>, Broken> {
+    ) -> Result<Result<T, Error>, TransportError> {
         let request = http::Request::builder()
             .method(self.method)
             .uri(self.path)
-            .header(http::header::HOST, gateway.place())
-            .header(TOKEN, self.voucher.map(Voucher::expose).unwrap_or_default())
+            .header(http::header::HOST, gateway.host_and_port())
+            .header(TOKEN_HEADER, self.voucher.map(Voucher::expose).unwrap_or_default())
             .body(Full::new(Bytes::from(serde_json::to_vec(&self.body)?)))?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // It ends with the answer; a failure shows there.
+        // This task finishes with the response, which also reports any failure.
         tokio::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
         Ok(match head.status.is_success() {
             true => Ok(serde_json::from_slice(&body)?),
-            false => Err(serde_json::from_slice::<Refused>(&body)?.into()),
+            false => Err(serde_json::from_slice::<ErrorResponse>(&body)?.into()),
         })
     }
 }
 
-/// The first gateway that proves its key. It and those that have failed leave the list.
-async fn first<'a>(
+/// Connects to the first gateway that proves its key. That gateway and those that failed are removed from the list.
+async fn connect_to_first<'a>(
     identity: &Identity,
-    left: &mut Vec<&'a Contact>,
-    silent: &mut Vec<String>,
+    untried: &mut Vec<&'a Contact>,
+    failures: &mut Vec<String>,
 ) -> Option<(&'a Contact, TlsStream<TcpStream>)> {
-    let mut racing = FuturesUnordered::new();
-    for (place, gateway) in (0..).zip(left.clone()) {
-        racing.push(async move {
-            if place > 0 {
-                sleep(HEAD_START * place).await;
+    let mut attempts = FuturesUnordered::new();
+    for (index, gateway) in (0..).zip(untried.clone()) {
+        attempts.push(async move {
+            if index > 0 {
+                sleep(HEAD_START * index).await;
             }
-            (gateway, within(CONNECT_WITHIN, gateway.connect(identity)).await)
+            (gateway, with_timeout(CONNECT_TIMEOUT, gateway.connect(identity)).await)
         });
     }
-    while let Some((gateway, connected)) = racing.next().await {
-        left.retain(|other| *other != gateway);
+    while let Some((gateway, connected)) = attempts.next().await {
+        untried.retain(|other| *other != gateway);
         match connected {
             Ok(stream) => return Some((gateway, stream)),
-            Err(why) => silent.push(gateway.failed(&why)),
+            Err(cause) => failures.push(gateway.describe_failure(&cause)),
         }
     }
     None
 }
 
-async fn within<T>(time: Duration, doing: impl Future<Output = Result<T, Broken>>) -> Result<T, Broken> {
-    timeout(time, doing)
+async fn with_timeout<T>(limit: Duration, future: impl Future<Output = Result<T, TransportError>>) -> Result<T, TransportError> {
+    timeout(limit, future)
         .await
-        .map_err(|_| format!("no answer within {} s", time.as_secs()))?
+        .map_err(|_| format!("no answer within {} s", limit.as_secs()))?
 }
 
 impl Contact {
-    fn place(&self) -> &str {
+    fn host_and_port(&self) -> &str {
         self.url.trim_start_matches("https://")
     }
 
-    fn failed(&self, why: &Broken) -> String {
-        format!("{} at {}: {why}", self.name, self.url)
+    fn describe_failure(&self, cause: &TransportError) -> String {
+        format!("{} at {}: {cause}", self.name, self.url)
     }
 
-    async fn connect(&self, identity: &Identity) -> Result<TlsStream<TcpStream>, Broken> {
+    async fn connect(&self, identity: &Identity) -> Result<TlsStream<TcpStream>, TransportError> {
         let config = client_config(identity.certificate()?, HTTP_1, None, Arc::new(AwsLc))?;
-        let stream = TcpStream::connect(self.place()).await?;
+        let stream = TcpStream::connect(self.host_and_port()).await?;
         stream.set_nodelay(true)?;
         let name = stream.peer_addr()?.ip().into();
         let secured = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         // The handshake has proved that the server has the key in its certificate.
-        let shown = secured
+        let certificate = secured
             .get_ref()
             .1
             .peer_certificates()
             .and_then(|chain| Leaf::parse(chain.first()?).ok());
-        match shown.is_some_and(|leaf| hex::encode(leaf.key.spki()) == self.key) {
+        match certificate.is_some_and(|leaf| hex::encode(leaf.key.spki()) == self.key) {
             true => Ok(secured),
             false => Err("the server there does not have this gateway's key".into()),
         }

@@ -1,4 +1,4 @@
-//! A running gateway: finds its databases, enters itself in their roles, and runs the rotations.
+//! The gateway daemon: it discovers its databases, adds its address to their role records, and runs the rotations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -20,62 +20,62 @@ use crate::roles::{Contact, LEASES, RoleName, enter, path_of};
 use crate::sweep::sweep;
 use crate::{Tell, http, is_refusal, line, lock, metrics, overdue, rotations};
 
-/// How long before its registration ends a gateway says so, ms.
-const WARNS_MS: u64 = 30 * 86_400_000;
-/// Changes come in groups; one look after this time sees them all.
-const SETTLE: Duration = Duration::from_millis(200);
+/// How long before its registration expires a gateway starts to warn, in milliseconds.
+const EXPIRY_WARNING_MS: u64 = 30 * 86_400_000;
+/// The delay between a change and the refresh. Changes come in bursts, so one refresh then sees them all.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
-/// A database, and its sweeper, which ends when this is dropped.
-type Swept = (Arc<ServedDatabase>, JoinSet<Infallible>);
+/// A database and its sweeper task, which is aborted when this value is dropped.
+type DatabaseWithSweeper = (Arc<ServedDatabase>, JoinSet<Infallible>);
 
-/// What all tasks of a gateway share.
+/// The state that all tasks of a gateway share.
 pub(crate) struct Gateway {
     pub(crate) cluster: Cluster,
     pub(crate) contact: Contact,
     pub(crate) tell: Tell,
-    pub(crate) databases: Mutex<BTreeMap<String, Swept>>,
-    /// The term of each role as last read, s, for renewals while the cluster does not answer.
-    pub(crate) terms: Mutex<BTreeMap<RoleName, u64>>,
+    pub(crate) databases: Mutex<BTreeMap<String, DatabaseWithSweeper>>,
+    /// The TTL of each role in seconds, as last read. Renewals use it while the cluster does not answer.
+    pub(crate) role_ttls: Mutex<BTreeMap<RoleName, u64>>,
     /// The metrics of the last run of rotations.
-    pub(crate) rotated: Mutex<String>,
-    /// Log time, and when it was heard. This machine's own date counts for nothing.
+    pub(crate) rotation_metrics: Mutex<String>,
+    /// The log time in milliseconds, and when it was received. This machine's own date is never used.
     clock: Mutex<(u64, Instant)>,
-    /// What `symbolon status` was last told about each topic, and when.
+    /// The last warning that was published to `symbolon status` for each topic, and when it was published.
     reported: Mutex<BTreeMap<String, (Option<String>, Instant)>>,
 }
 
 impl Contact {
-    /// The gateway with this identity, at `HOST:PORT`.
+    /// Returns the contact details of the gateway that has this identity and is reachable at `HOST:PORT`.
     #[must_use]
-    pub fn of(identity: &Identity, place: &str) -> Self {
+    pub fn of(identity: &Identity, address: &str) -> Self {
         Self {
             name: identity.name().rsplit('/').next().unwrap_or_default().to_owned(),
-            url: format!("https://{place}"),
+            url: format!("https://{address}"),
             key: hex::encode(identity.spki()),
         }
     }
 }
 
-/// Serves the databases that this client may read. Programs reach the listener at `place`, which is `HOST:PORT`.
+/// Serves the databases that this client may read. Programs reach the listener at `address`, which is `HOST:PORT`.
 ///
 /// # Errors
-/// Only at the start: the cluster does not answer, or refuses this identity.
+/// Fails only at startup, if the cluster does not answer or rejects this identity.
 pub async fn serve(
     client: Client,
     listener: TcpListener,
-    place: &str,
+    address: &str,
     programs: &Programs,
     tell: Tell,
 ) -> Result<Infallible, Error> {
     let tls = http::acceptor(client.identity())?;
     let gateway = Arc::new(Gateway {
-        contact: Contact::of(client.identity(), place),
+        contact: Contact::of(client.identity(), address),
         clock: Mutex::new((client.ask_the_time().await, Instant::now())),
         cluster: Cluster::new(client),
         tell,
         databases: Mutex::default(),
-        terms: Mutex::default(),
-        rotated: Mutex::default(),
+        role_ttls: Mutex::default(),
+        rotation_metrics: Mutex::default(),
         reported: Mutex::default(),
     });
     gateway.refresh(&mut BTreeSet::new()).await?;
@@ -85,80 +85,81 @@ pub async fn serve(
             gateway.contact.name
         ));
     }
-    let (records, rotations, known) = (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
+    let (records_changed, rotation_added, known_rotations) = (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
     let changed = |path: &str| match path.starts_with(ROTATIONS) {
-        // Its own work changes the others.
-        true if lock(&known).insert(path.to_owned()) => rotations.notify_one(),
+        // Only a new rotation matters, because the gateway's own work changes the existing records.
+        true if lock(&known_rotations).insert(path.to_owned()) => rotation_added.notify_one(),
         true => {}
-        false => records.notify_one(),
+        false => records_changed.notify_one(),
     };
     tokio::select! {
         never = http::serve(&gateway, listener, tls) => match never {},
         never = gateway.watch(LEASES, &changed) => match never {},
         never = gateway.watch("rotation", &changed) => match never {},
-        never = gateway.keep_up(&records) => match never {},
-        never = gateway.rotate(programs, &rotations, &known) => match never {},
+        never = gateway.refresh_continuously(&records_changed) => match never {},
+        never = gateway.rotate(programs, &rotation_added, &known_rotations) => match never {},
     }
 }
 
 impl Gateway {
-    /// The cluster's time, ms since 1970.
+    /// Returns the cluster's time, in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (heard_ms, at) = *lock(&self.clock);
-        heard_ms.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX))
+        let (log_time_ms, received_at) = *lock(&self.clock);
+        log_time_ms.saturating_add(u64::try_from(received_at.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Call it only after the cluster has answered: without a quorum, log time stands still.
-    pub(crate) async fn set_clock(&self) {
+    /// Synchronizes the clock with log time, unless that was done recently. Call this only after the cluster has
+    /// answered, because log time stops without a quorum.
+    pub(crate) async fn sync_clock(&self) {
         if lock(&self.clock).1.elapsed() > SWEEP_EVERY {
-            let heard_ms = self.cluster.client.ask_the_time().await;
-            *lock(&self.clock) = (heard_ms, Instant::now());
+            let log_time_ms = self.cluster.client.ask_the_time().await;
+            *lock(&self.clock) = (log_time_ms, Instant::now());
         }
     }
 
-    /// The principals that nodes serve.
+    /// Returns the principals that are neither suspended nor expired.
     pub(crate) async fn live_principals(&self) -> Result<Vec<v1::Principal>, Error> {
-        let mut all = self.cluster.client.principals().await?.principals;
-        self.set_clock().await;
+        let mut active = self.cluster.client.principals().await?.principals;
+        self.sync_clock().await;
         let now_ms = self.now_ms();
-        all.retain(|one| !one.suspended && (one.expires_ms == 0 || one.expires_ms > now_ms));
-        Ok(all)
+        active.retain(|principal| !principal.suspended && (principal.expires_ms == 0 || principal.expires_ms > now_ms));
+        Ok(active)
     }
 
-    /// Tells the log and `symbolon status` what is wrong, or that it is no more.
+    /// Reports a warning in the log and in `symbolon status`. `None` clears the topic's warning.
     pub(crate) async fn report(&self, topic: &str, warning: Option<String>) {
         let name = &self.contact.name;
         let warning = warning.map(|warning| format!("the gateway {name} {warning}"));
         let before = lock(&self.reported).get(topic).cloned();
         match (&before, &warning) {
-            (Some((told, at)), _) if *told == warning && at.elapsed() < HOURLY => return,
+            (Some((previous, at)), _) if *previous == warning && at.elapsed() < HOURLY => return,
             (_, Some(warning)) => (self.tell)(&format!("warning: {warning}")),
-            (Some((Some(_), _)), None) => (self.tell)(&format!("{topic} is in order again")),
+            (Some((Some(_), _)), None) => (self.tell)(&format!("{topic} is healthy again")),
             _ => {}
         }
-        let noted = overdue::note(
+        let result = overdue::note(
             &self.cluster.client,
             &format!("{topic}:{name}"),
             warning.as_deref(),
             self.now_ms(),
         )
         .await;
-        if let Err(error) = &noted {
-            self.warn("symbolon status cannot be told", error);
+        if let Err(error) = &result {
+            self.warn("symbolon status cannot be updated", error);
         }
-        if noted.err().is_none_or(|error| is_refusal(&error)) {
+        if result.err().is_none_or(|error| is_refusal(&error)) {
             lock(&self.reported).insert(topic.to_owned(), (warning, Instant::now()));
         }
     }
 
-    fn warn(&self, what: &str, error: &Error) {
-        (self.tell)(&format!("warning: {what}: {}", line(error)));
+    fn warn(&self, context: &str, error: &Error) {
+        (self.tell)(&format!("warning: {context}: {}", line(error)));
     }
 
     /// Calls `changed` with the path of each changed record, and with the folder if changes may have been missed.
     async fn watch(&self, folder: &str, changed: &impl Fn(&str)) -> Infallible {
         loop {
-            // If the nodes refuse or do not answer, `keep_up` says so.
+            // If the nodes deny the request or do not answer, `refresh_continuously` reports it.
             let watch = self.cluster.client.watch(&format!("{folder}/"), None).await;
             changed(folder);
             if let Ok(mut watch) = watch {
@@ -173,25 +174,25 @@ impl Gateway {
         }
     }
 
-    async fn keep_up(self: &Arc<Self>, changed: &Notify) -> Infallible {
-        let (mut entered, mut last) = (BTreeSet::new(), None);
+    async fn refresh_continuously(self: &Arc<Self>, changed: &Notify) -> Infallible {
+        let (mut entered, mut last_error_code) = (BTreeSet::new(), None);
         loop {
             tokio::select! {
-                () = changed.notified() => sleep(SETTLE).await,
-                () = sleep(if last.is_some() { SWEEP_EVERY } else { REFRESH_EVERY }) => entered.clear(),
+                () = changed.notified() => sleep(DEBOUNCE_DELAY).await,
+                () = sleep(if last_error_code.is_some() { SWEEP_EVERY } else { REFRESH_EVERY }) => entered.clear(),
             }
             let failure = self.refresh(&mut entered).await.err();
-            if let Some(error) = failure.as_ref().filter(|error| last != Some(error.code)) {
+            if let Some(error) = failure.as_ref().filter(|error| last_error_code != Some(error.code)) {
                 self.warn("the gateway cannot read its records", error);
             }
-            last = failure.map(|error| error.code);
-            if matches!(last, Some(Code::Denied | Code::UnknownKey)) {
+            last_error_code = failure.map(|error| error.code);
+            if matches!(last_error_code, Some(Code::Denied | Code::UnknownKey)) {
                 lock(&self.databases).clear();
             }
         }
     }
 
-    /// Reads all records anew. A faulty one holds up no other.
+    /// Rereads all records. An invalid record does not block the others.
     async fn refresh(self: &Arc<Self>, entered: &mut BTreeSet<String>) -> Result<(), Error> {
         let client = &self.cluster.client;
         let live = self.live_principals().await?;
@@ -199,14 +200,14 @@ impl Gateway {
         for path in client.secrets_below(DATABASES).await? {
             let (DATABASES, name) = path.split() else { continue };
             match find(&self.cluster, path.as_str()).await.map_err(failed) {
-                Ok(Some((version, record))) => self.take_up(name, version, record),
+                Ok(Some((version, record))) => self.serve_database(name, version, record),
                 Ok(None) => continue,
                 Err(error) => self.warn(path.as_str(), &error),
             }
             names.insert(name.to_owned());
         }
         lock(&self.databases).retain(|name, _| names.contains(name));
-        let keys: BTreeSet<String> = live.iter().flat_map(|one| &one.keys).map(hex::encode).collect();
+        let keys: BTreeSet<String> = live.iter().flat_map(|principal| &principal.keys).map(hex::encode).collect();
         for path in client.secrets_below(LEASES).await? {
             let path = path.as_str();
             if !names
@@ -216,14 +217,14 @@ impl Gateway {
                 continue;
             }
             match enter(&self.cluster, path, &self.contact, &keys, entered).await {
-                Ok(Some(for_s)) => lock(&self.terms).extend(path.parse().ok().map(|role| (role, for_s))),
+                Ok(Some(for_s)) => lock(&self.role_ttls).extend(path.parse().ok().map(|role| (role, for_s))),
                 Ok(None) => {}
                 Err(error) => self.warn(&format!("programs do not find this gateway through {path}"), &error),
             }
         }
-        let own = live.iter().find(|one| one.name == client.identity().name());
-        let ends = own.filter(|own| own.expires_ms != 0 && own.expires_ms < self.now_ms() + WARNS_MS);
-        let warning = ends.map(|own| {
+        let own = live.iter().find(|principal| principal.name == client.identity().name());
+        let expiring = own.filter(|own| own.expires_ms != 0 && own.expires_ms < self.now_ms() + EXPIRY_WARNING_MS);
+        let warning = expiring.map(|own| {
             format!(
                 "stops within 30 days, when its registration ends (symbolon agent change {} --expires 365d)",
                 own.name
@@ -233,7 +234,7 @@ impl Gateway {
         Ok(())
     }
 
-    fn take_up(self: &Arc<Self>, name: &str, version: u64, record: Database) {
+    fn serve_database(self: &Arc<Self>, name: &str, version: u64, record: Database) {
         let mut databases = lock(&self.databases);
         if let Some((served, _)) = databases.get(name) {
             return served.update(version, record);
@@ -244,29 +245,29 @@ impl Gateway {
         (self.tell)(&format!("{} serves {name} at {}", self.contact.name, self.contact.url));
     }
 
-    /// Does what is due: at the start, each hour, and when a rotation is new.
-    async fn rotate(&self, programs: &Programs, new: &Notify, known: &Mutex<BTreeSet<String>>) -> Infallible {
-        let tell = |news: Result<String, Error>| match news {
-            Ok(news) => (self.tell)(&news),
+    /// Runs the rotations that are due: at startup, every hour, and when a rotation is added.
+    async fn rotate(&self, programs: &Programs, rotation_added: &Notify, known_rotations: &Mutex<BTreeSet<String>>) -> Infallible {
+        let tell = |progress: Result<String, Error>| match progress {
+            Ok(progress) => (self.tell)(&progress),
             Err(error) => self.warn("rotation", &error),
         };
         loop {
             let pause = match rotations::run_due(&self.cluster.client, programs, overdue::Sees::Some, &tell).await {
                 Ok(all) => {
-                    *lock(known) = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
-                    *lock(&self.rotated) = metrics::of_rotations(&all, self.now_ms());
+                    *lock(known_rotations) = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
+                    *lock(&self.rotation_metrics) = metrics::of_rotations(&all, self.now_ms());
                     HOURLY.mul_f64(rand::random_range(0.9..1.0))
                 }
                 Err(error) => {
-                    self.warn("no password can change", &error);
+                    self.warn("no password can be rotated", &error);
                     RETRY_EVERY
                 }
             };
-            // A run reads all records. When a script adds hundreds, one run takes up many of them.
-            let rest = Duration::from_millis(500 * lock(known).len() as u64);
+            // A run reads all records. With this pause, one run handles many new rotations when a script adds hundreds.
+            let min_pause = Duration::from_millis(500 * lock(known_rotations).len() as u64);
             let news = async {
-                sleep(rest).await;
-                new.notified().await;
+                sleep(min_pause).await;
+                rotation_added.notified().await;
             };
             tokio::select! { () = news => {}, () = sleep(pause) => {} }
         }

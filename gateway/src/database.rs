@@ -1,4 +1,5 @@
-//! One database of a gateway: its sessions, and what was last seen there. Databases share nothing, so none holds up another.
+//! A database that a gateway serves: its session pool and its last known state. Databases share nothing, so none can
+//! block another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,48 +19,50 @@ use crate::{line, lock};
 
 pub(crate) struct ServedDatabase {
     pub(crate) name: String,
-    login: Mutex<Login>,
-    /// Each with the time of its last use.
+    login: Mutex<CurrentRecord>,
+    /// The idle sessions, each with the time of its last use.
     idle: Mutex<Vec<(Instant, Lender)>>,
-    turns: Semaphore,
-    pub(crate) seen: Mutex<DatabaseReport>,
+    session_permits: Semaphore,
+    pub(crate) last_seen: Mutex<DatabaseReport>,
 }
 
-/// The record of the database.
-struct Login {
+/// The current version of the database's record, which holds the managing account's credentials.
+struct CurrentRecord {
     version: u64,
     record: Arc<Database>,
-    /// Since when the server refuses it. Each try brings the managing account nearer to being locked.
-    refused: Option<(Instant, AccountError)>,
+    /// When and how the server last rejected the credentials. Each attempt brings the managing account closer to being
+    /// locked.
+    login_failure: Option<(Instant, AccountError)>,
 }
 
 impl ServedDatabase {
     pub(crate) fn new(name: &str, version: u64, record: Database) -> Self {
         Self {
             name: name.to_owned(),
-            login: Mutex::new(Login {
+            login: Mutex::new(CurrentRecord {
                 version,
                 record: Arc::new(record),
-                refused: None,
+                login_failure: None,
             }),
             idle: Mutex::default(),
-            turns: Semaphore::new(SESSIONS_MAX),
-            seen: Mutex::default(),
+            session_permits: Semaphore::new(SESSIONS_MAX),
+            last_seen: Mutex::default(),
         }
     }
 
-    /// Takes up another version of the record. Only new sessions have the rights that came with it.
+    /// Switches to another version of the record. Idle sessions are closed, because only new sessions have the
+    /// privileges that came with it.
     pub(crate) fn update(&self, version: u64, record: Database) {
         let mut login = lock(&self.login);
         if login.version != version {
-            *login = Login {
+            *login = CurrentRecord {
                 version,
                 record: Arc::new(record),
-                refused: None,
+                login_failure: None,
             };
             lock(&self.idle).clear();
             // `database add` has run again, which is the remedy for missing privileges.
-            lock(&self.seen).role_problems.clear();
+            lock(&self.last_seen).role_problems.clear();
         }
     }
 
@@ -67,27 +70,27 @@ impl ServedDatabase {
         Arc::clone(&lock(&self.login).record)
     }
 
-    /// Does the work of a request in its turn, and not after `until`.
-    pub(crate) async fn work<A: Sync, T>(
+    /// Waits for a free session and runs `call` in it. Fails when the deadline `until` passes.
+    pub(crate) async fn run_queued<A: Sync, T>(
         &self,
         until: Instant,
-        with: &A,
+        arguments: &A,
         call: impl for<'a> Fn(&'a mut Lender, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
-        let full =
+        let overloaded =
             |_| Error::new(Code::Overloaded, format!("too many programs wait for {}", self.name)).next("try again");
-        let _turn = timeout_at(until, self.turns.acquire()).await.map_err(full)?;
-        self.at_once(until, with, call).await
+        let _permit = timeout_at(until, self.session_permits.acquire()).await.map_err(overloaded)?;
+        self.run_unqueued(until, arguments, call).await
     }
 
-    /// The same without waiting behind requests, for the sweeper.
-    pub(crate) async fn at_once<A: Sync, T>(
+    /// Runs `call` in a session without waiting behind requests. The sweeper calls this directly.
+    pub(crate) async fn run_unqueued<A: Sync, T>(
         &self,
         until: Instant,
-        with: &A,
+        arguments: &A,
         call: impl for<'a> Fn(&'a mut Lender, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
-        let late = || {
+        let timed_out = || {
             Error::new(
                 Code::Timeout,
                 format!("{} does not answer the gateway in time", self.record().address),
@@ -95,28 +98,28 @@ impl ServedDatabase {
             .next("check that server")
         };
         let version = lock(&self.login).version;
-        let mut kept = self.take_idle();
+        let mut pooled = self.take_idle();
         loop {
-            let is_new = kept.is_none();
-            let mut lender = match kept.take() {
+            let is_new = pooled.is_none();
+            let mut lender = match pooled.take() {
                 Some(lender) => lender,
                 None => timeout_at(until, self.log_in())
                     .await
-                    .map_err(|_| late())?
+                    .map_err(|_| timed_out())?
                     .map_err(told)?,
             };
             // This process may have been stopped since it checked the voucher.
             if Instant::now() >= until {
-                return Err(late());
+                return Err(timed_out());
             }
-            match timeout_at(until, call(&mut lender, with)).await.map_err(|_| late())? {
+            match timeout_at(until, call(&mut lender, arguments)).await.map_err(|_| timed_out())? {
                 // The server may have restarted since the session's last use.
-                Err(trouble) if !trouble.is_final() && !is_new => {}
-                done => {
+                Err(error) if !error.is_final() && !is_new => {}
+                result => {
                     if lock(&self.login).version == version {
                         lock(&self.idle).push((Instant::now(), lender));
                     }
-                    return done.map_err(told);
+                    return result.map_err(told);
                 }
             }
         }
@@ -129,50 +132,50 @@ impl ServedDatabase {
     }
 
     async fn log_in(&self) -> Result<Lender, AccountError> {
-        let refused = lock(&self.login).refused.clone();
-        if let Some((_, trouble)) = refused.filter(|(since, _)| since.elapsed() < RETRY_EVERY) {
+        let login_failure = lock(&self.login).login_failure.clone();
+        if let Some((_, trouble)) = login_failure.filter(|(since, _)| since.elapsed() < RETRY_EVERY) {
             return Err(trouble);
         }
         let record = self.record();
         Lender::log_in(&self.name, &record, &record.address)
             .await
-            .inspect_err(|trouble| {
+            .inspect_err(|error| {
                 let mut login = lock(&self.login);
-                if trouble.is_of_own_login() && Arc::ptr_eq(&login.record, &record) {
-                    login.refused = Some((Instant::now(), trouble.clone()));
+                if error.is_of_own_login() && Arc::ptr_eq(&login.record, &record) {
+                    login.login_failure = Some((Instant::now(), error.clone()));
                 }
             })
     }
 }
 
-/// What the gateway knows of a database's leases. It serves only for reports.
+/// The last known state of a database's leases. It is used only for reports.
 #[derive(Default)]
 pub(crate) struct DatabaseReport {
     pub(crate) accounts: Vec<Account>,
     at: Option<Instant>,
-    /// Why they cannot be listed now.
-    pub(crate) away: Option<String>,
-    /// Why sessions on a replica cannot be ended.
+    /// The reason why the accounts cannot be listed now.
+    pub(crate) list_error: Option<String>,
+    /// The reason why sessions on a replica cannot be terminated.
     pub(crate) replicas: Option<String>,
-    /// Accounts that could not be shut out or dropped: when that was last tried, and why it failed.
+    /// The accounts that could not be locked or dropped, each with the time of the last attempt and the error.
     pub(crate) stuck: BTreeMap<Id, (Instant, String)>,
-    /// By role: when its latest lease failed or lacked privileges, and why.
+    /// For each role, when its latest lease failed or lacked privileges, and why.
     role_problems: BTreeMap<String, (Instant, String)>,
-    /// Leases that this process has begun.
+    /// The number of leases that this process has created.
     pub(crate) begun: u64,
 }
 
 impl DatabaseReport {
-    pub(crate) fn note(&mut self, found: Result<Vec<Account>, Error>) {
-        self.away = found.as_ref().err().map(line);
-        if let Ok(accounts) = found {
-            let there: BTreeSet<&Id> = accounts.iter().map(|account| &account.id).collect();
-            self.stuck.retain(|id, _| there.contains(id));
+    pub(crate) fn note(&mut self, listing: Result<Vec<Account>, Error>) {
+        self.list_error = listing.as_ref().err().map(line);
+        if let Ok(accounts) = listing {
+            let existing: BTreeSet<&Id> = accounts.iter().map(|account| &account.id).collect();
+            self.stuck.retain(|id, _| existing.contains(id));
             (self.accounts, self.at) = (accounts, Some(Instant::now()));
         }
     }
 
-    /// Notes what was wrong with the latest lease of a role, if anything.
+    /// Records the problem with the latest lease of a role, or clears it.
     pub(crate) fn note_role(&mut self, role: &str, problem: Option<String>) {
         match problem {
             Some(problem) => self.role_problems.insert(role.to_owned(), (Instant::now(), problem)),
@@ -180,9 +183,9 @@ impl DatabaseReport {
         };
     }
 
-    /// Notes how the work on an account has ended.
-    pub(crate) fn tried(&mut self, id: &Id, done: &Result<(), Error>) {
-        match done {
+    /// Records whether locking or dropping an account succeeded.
+    pub(crate) fn record_outcome(&mut self, id: &Id, result: &Result<(), Error>) {
+        match result {
             Ok(()) => self.stuck.remove(id),
             Err(error) => self.stuck.insert(id.clone(), (Instant::now(), line(error))),
         };
@@ -196,7 +199,7 @@ impl DatabaseReport {
                 || ("unknown".to_owned(), String::new()),
                 |holder| (holder.role, holder.name),
             );
-            let stuck = self.stuck.get(&account.id).map(|(_, why)| why);
+            let stuck = self.stuck.get(&account.id).map(|(_, reason)| reason);
             Listed {
                 id: account.id.to_string(),
                 role,
@@ -204,31 +207,31 @@ impl DatabaseReport {
                 account: account.name.clone(),
                 left_s,
                 sessions: account.sessions,
-                stuck: self.away.as_ref().filter(|_| left_s == 0).or(stuck).cloned(),
+                stuck: self.list_error.as_ref().filter(|_| left_s == 0).or(stuck).cloned(),
             }
         };
         Listing {
             leases: self.accounts.iter().map(listed).collect(),
-            trouble: self.away.clone(),
+            trouble: self.list_error.clone(),
         }
     }
 
-    /// What an operator should know.
+    /// Returns the most important warning for operators, if there is one.
     pub(crate) fn warning(&self, database: &str) -> Option<String> {
-        let away = self
-            .away
+        let list_error = self
+            .list_error
             .as_ref()
-            .map(|why| format!("cannot make or drop accounts of leases on {database}: {why}"));
-        let stuck = self.stuck.first_key_value().map(|(id, (_, why))| {
+            .map(|reason| format!("cannot make or drop accounts of leases on {database}: {reason}"));
+        let stuck = self.stuck.first_key_value().map(|(id, (_, reason))| {
             let others = if self.stuck.len() > 1 { " and others" } else { "" };
-            format!("cannot drop the account of lease {id}{others} on {database}: {why}")
+            format!("cannot drop the account of lease {id}{others} on {database}: {reason}")
         });
         let replicas = self
             .replicas
             .as_ref()
-            .map(|why| format!("cannot end leases on a replica of {database}: {why}"));
+            .map(|reason| format!("cannot end leases on a replica of {database}: {reason}"));
         let mut role_problems = self.role_problems.values();
         let role = role_problems.find(|(since, _)| since.elapsed() < ROLE_PROBLEM_REPORTED_FOR);
-        away.or(stuck).or(replicas).or(role.map(|(_, problem)| problem.clone()))
+        list_error.or(stuck).or(replicas).or(role.map(|(_, problem)| problem.clone()))
     }
 }

@@ -4,12 +4,13 @@ use symbolon_accounts::password::Password;
 
 use crate::messages::{LeaseId, LeaseRequest};
 
-/// An accepted lease id has one spelling, and an account name that SQL and Redis take without quoting.
+/// Checks that an accepted lease id has one spelling, and gives an account name that SQL and Redis accept without
+/// quoting.
 pub fn request(body: &[u8]) {
     let Ok(LeaseRequest { lease_id, .. }) = serde_json::from_slice::<LeaseRequest<Password>>(body) else {
         return;
     };
     assert!(lease_id.id.to_string().bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    assert_eq!(lease_id.creds().matches('/').count(), 4);
+    assert_eq!(lease_id.creation_path().matches('/').count(), 4);
     assert_eq!(LeaseId::try_from(String::from(lease_id.clone())), Ok(lease_id));
 }

@@ -24,41 +24,41 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::daemon::Gateway;
-use crate::limits::{ANSWER_WITHIN, BODY_BYTES_MAX, CONNECTIONS_MAX};
-use crate::messages::{HEALTH, HTTP_1, LOOKUP, LeaseRequest, RENEW, REVOKE, Refused, TOKEN};
+use crate::limits::{RESPONSE_TIMEOUT, BODY_BYTES_MAX, CONNECTIONS_MAX};
+use crate::messages::{HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, ErrorResponse, TOKEN_HEADER};
 use crate::{lock, metrics};
 
 const JSON: &str = "application/json";
 
-/// Our programs offer only X25519MLKEM768. Other groups are for whatever collects the metrics.
+/// Builds the TLS acceptor. Our programs offer only X25519MLKEM768; the other groups are for metrics collectors.
 pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
-    let shown = identity.certificate()?;
+    let own_certificate = identity.certificate()?;
     let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|config| {
             config
                 .with_no_client_auth()
-                .with_single_cert(vec![shown.certificate], shown.key)
+                .with_single_cert(vec![own_certificate.certificate], own_certificate.key)
         })
-        .map_err(|bad| Error::new(Code::Internal, bad.to_string()))?;
+        .map_err(|error| Error::new(Code::Internal, error.to_string()))?;
     config.alpn_protocols = vec![HTTP_1.to_vec()];
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config).into())
 }
 
-/// The newest connection always gets a place, so a flood displaces itself.
+/// Accepts and serves connections. The newest connection always gets a slot, so a flood evicts its own connections.
 pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: TlsAcceptor) -> Infallible {
-    let visitors = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    let connections = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let (held, displaced) = oneshot::channel::<()>();
-                let (place, _) = visitors.enter(SlotOwner::at(from.ip()), held);
-                let visit = timeout(ANSWER_WITHIN, visit(Arc::clone(gateway), stream, tls.clone()));
+                let (eviction_sender, evicted) = oneshot::channel::<()>();
+                let (slot, _) = connections.enter(SlotOwner::at(from.ip()), eviction_sender);
+                let serving = timeout(RESPONSE_TIMEOUT, handle_connection(Arc::clone(gateway), stream, tls.clone()));
                 tokio::spawn(async move {
-                    // A connection that breaks is its client's concern: it asks again.
-                    tokio::select! { _ = visit => {}, _ = displaced => {} }
-                    drop(place);
+                    // If the connection breaks, the client retries.
+                    tokio::select! { _ = serving => {}, _ = evicted => {} }
+                    drop(slot);
                 });
             }
             Err(error) => {
@@ -69,7 +69,7 @@ pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: Tl
     }
 }
 
-async fn visit(gateway: Arc<Gateway>, stream: TcpStream, tls: TlsAcceptor) -> std::io::Result<()> {
+async fn handle_connection(gateway: Arc<Gateway>, stream: TcpStream, tls: TlsAcceptor) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let stream = TokioIo::new(tls.accept(stream).await?);
     let serving = http1::Builder::new()
@@ -80,7 +80,7 @@ async fn visit(gateway: Arc<Gateway>, stream: TcpStream, tls: TlsAcceptor) -> st
 }
 
 async fn respond(gateway: &Gateway, request: Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {
-    let (status, kind, text) = match request.uri().path() {
+    let (status, content_type, text) = match request.uri().path() {
         "/metrics" => (
             StatusCode::OK,
             "text/plain; version=0.0.4",
@@ -88,12 +88,12 @@ async fn respond(gateway: &Gateway, request: Request<Incoming>) -> http::Result<
         ),
         _ => match route(gateway, request).await {
             Ok(answer) => (StatusCode::OK, JSON, answer.to_string()),
-            Err(error) => (status(error.code), JSON, json!(Refused::from(&error)).to_string()),
+            Err(error) => (status(error.code), JSON, json!(ErrorResponse::from(&error)).to_string()),
         },
     };
     Response::builder()
         .status(status)
-        .header(CONTENT_TYPE, kind)
+        .header(CONTENT_TYPE, content_type)
         .body(Full::from(text))
 }
 
@@ -101,7 +101,7 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
     let (head, body) = request.into_parts();
     let token = head
         .headers
-        .get(TOKEN)
+        .get(TOKEN_HEADER)
         .and_then(|token| token.to_str().ok())
         .unwrap_or_default();
     let unknown = || {
@@ -113,15 +113,15 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
         .await
         .map_err(|_| unknown())?
         .to_bytes();
-    let asked = serde_json::from_slice::<LeaseRequest<Password>>(&body).ok();
-    Ok(match (head.method.as_str(), head.uri.path(), asked) {
-        ("GET", HEALTH, _) => json!(Vec::from_iter(lock(&gateway.databases).keys())),
+    let lease_request = serde_json::from_slice::<LeaseRequest<Password>>(&body).ok();
+    Ok(match (head.method.as_str(), head.uri.path(), lease_request) {
+        ("GET", HEALTH_PATH, _) => json!(Vec::from_iter(lock(&gateway.databases).keys())),
         ("LIST", path, _) => {
-            let database = path.strip_prefix(LOOKUP).and_then(|rest| rest.strip_suffix("/creds"));
+            let database = path.strip_prefix(LOOKUP_PATH).and_then(|rest| rest.strip_suffix("/creds"));
             json!(gateway.list(token, database.ok_or_else(unknown)?).await?)
         }
-        ("PUT", RENEW, Some(asked)) => json!(gateway.renew(token, asked.lease_id).await?),
-        ("PUT", REVOKE, Some(asked)) => json!(gateway.revoke(token, &asked.lease_id).await?),
+        ("PUT", RENEW_PATH, Some(lease_request)) => json!(gateway.renew(token, lease_request.lease_id).await?),
+        ("PUT", REVOKE_PATH, Some(lease_request)) => json!(gateway.revoke(token, &lease_request.lease_id).await?),
         (
             "PUT",
             path,
@@ -129,7 +129,7 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
                 lease_id,
                 password: Some(password),
             }),
-        ) if path == lease_id.creds() => {
+        ) if path == lease_id.creation_path() => {
             json!(gateway.begin(token, lease_id, &password).await?)
         }
         _ => return Err(unknown()),

@@ -1,4 +1,4 @@
-//! A lease, as its program holds it.
+//! The client side of a lease: how a program obtains, renews and revokes it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,27 +14,29 @@ use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::ask::Request;
-use crate::limits::{OTHERS_WITHIN, TERM_S_MAX};
-use crate::messages::{Granted, LeaseId, LeaseRequest, Login, RENEW, REVOKE};
+use crate::limits::{DEPENDENCY_TIMEOUT, TERM_S_MAX};
+use crate::messages::{LeaseResponse, LeaseId, LeaseRequest, Login, RENEW_PATH, REVOKE_PATH};
 use crate::roles::{Role, RoleName, parse};
 use crate::{Tell, is_refusal, line};
 
-/// The first renewal waits for this long, which spares it for short programs.
-const SETTLED: Duration = Duration::from_secs(1);
-/// Between two tries of a renewal.
-const AGAIN: Duration = Duration::from_secs(3);
-/// The pauses after which a new lease is asked for again, ms: gateways restart, and turn programs away when they are full.
-const PAUSES_MS: [u64; 3] = [300, 1_000, 2_000];
+/// The delay before the first renewal, which short-lived programs thereby avoid.
+const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(1);
+/// The delay between two attempts at a renewal.
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The delays before each retry of a request for a new lease, in milliseconds. Gateways restart, and reject requests
+/// when they are overloaded.
+const RETRY_DELAYS_MS: [u64; 3] = [300, 1_000, 2_000];
 /// The bytes of a purpose that are reserved for the marks of a renewal.
 const MARKS_BYTES: usize = " [renewal] [lease 0123456789]".len();
 
-/// An account on a database. [`Self::keep`] renews it, [`Self::end`] ends it; without both it ends with its term.
+/// A temporary database account. [`Self::keep`] renews it and [`Self::end`] revokes it. Otherwise it expires after its
+/// TTL.
 #[derive(Debug)]
 pub struct Lease {
     client: Client,
     name: LeaseId,
     purpose: String,
-    /// Both as last read.
+    /// The role's record, from the same read as the voucher.
     role: Role,
     voucher: Voucher,
     user: String,
@@ -43,10 +45,10 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Gets an account with a role's rights.
+    /// Obtains an account with the permissions of a role.
     ///
     /// # Errors
-    /// The nodes refuse the role, no gateway answers, or the database makes no account.
+    /// Fails if the nodes deny access to the role, no gateway answers, or the database cannot create the account.
     pub async fn begin(client: &Client, role: &RoleName, purpose: &str) -> Result<Self, Error> {
         let name = LeaseId {
             role: role.clone(),
@@ -63,12 +65,12 @@ impl Lease {
             password: Password::random(),
             warnings: Vec::new(),
         };
-        let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
+        let mut pauses = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
         loop {
-            let asked = lease
-                .ask::<Granted<Login>>(&lease.name.creds(), Some(&lease.password))
+            let response = lease
+                .ask::<LeaseResponse<Login>>(&lease.name.creation_path(), Some(&lease.password))
                 .await;
-            match (asked, pauses.next()) {
+            match (response, pauses.next()) {
                 (Ok(granted), _) => {
                     return Ok(Self {
                         user: granted.data.username,
@@ -76,10 +78,10 @@ impl Lease {
                         ..lease
                     });
                 }
-                // A gateway that has hung may have left the account half made, or kept us until its end.
+                // A gateway that hung may have left the account incomplete, or delayed us until the account expired.
                 (Err(error), Some(_)) if error.code == Code::LeaseOver => lease.name.id = Id::random(),
                 (Err(error), Some(pause)) if matches!(error.code, Code::NoGateway | Code::Overloaded) => {
-                    sleep(spread(pause)).await
+                    sleep(with_jitter(pause)).await
                 }
                 (Err(error), _) => return Err(error),
             }
@@ -87,25 +89,25 @@ impl Lease {
         }
     }
 
-    /// Its role.
+    /// Returns the name of the lease's role.
     #[must_use]
     pub fn role(&self) -> &RoleName {
         &self.name.role
     }
 
-    /// Its account's name.
+    /// Returns the account's user name.
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
     }
 
-    /// Its account's password.
+    /// Returns the account's password.
     #[must_use]
     pub fn password(&self) -> &Password {
         &self.password
     }
 
-    /// Returns its role's record, which says where the database is and how to verify it.
+    /// Returns the role's record, which says where the database is and how to verify it.
     #[must_use]
     pub fn record(&self) -> &Role {
         &self.role
@@ -123,16 +125,16 @@ impl Lease {
         self.role.url(&self.user, &self.password, ca_file)
     }
 
-    /// Renews the lease at half of each term, and asks the nodes at least this often whether the right holds. Returns why the
-    /// lease cannot go on; the caller ends it.
+    /// Renews the lease after half of each TTL, and checks with the nodes, at least at the interval `every`, that
+    /// access is still allowed. Returns the reason why the lease cannot continue. The caller must then revoke it.
     pub async fn keep(&mut self, mut rights: Rights, every: Duration, tell: Tell) -> Error {
-        let (mut renew_at, mut has_failed) = (Instant::now() + SETTLED, false);
+        let (mut renew_at, mut has_failed) = (Instant::now() + FIRST_RENEWAL_DELAY, false);
         loop {
             rights
-                .changed(spread(every).min(renew_at.saturating_duration_since(Instant::now())))
+                .changed(with_jitter(every).min(renew_at.saturating_duration_since(Instant::now())))
                 .await;
-            if let Err(refused) = self.read_again().await {
-                return refused;
+            if let Err(denial) = self.refresh_voucher().await {
+                return denial;
             }
             if Instant::now() < renew_at {
                 continue;
@@ -149,24 +151,24 @@ impl Lease {
                 _ => {}
             }
             has_failed = renewed.is_err();
-            renew_at = Instant::now() + spread(AGAIN.max(renewed.unwrap_or_default() / 2));
+            renew_at = Instant::now() + with_jitter(RENEWAL_RETRY_DELAY.max(renewed.unwrap_or_default() / 2));
         }
     }
 
-    /// Renews it once, with the last voucher. Returns the new term.
+    /// Renews the lease once, with the latest voucher. Returns the new TTL.
     ///
     /// # Errors
-    /// [`Code::LeaseOver`]; otherwise another try may succeed.
+    /// Fails with [`Code::LeaseOver`] if the lease is over. After any other error, a retry may succeed.
     pub async fn renew(&self) -> Result<Duration, Error> {
-        let granted: Granted<()> = self.ask(RENEW, None).await?;
+        let granted: LeaseResponse<()> = self.ask(RENEW_PATH, None).await?;
         Ok(Duration::from_secs(granted.lease_duration.min(TERM_S_MAX)))
     }
 
-    /// Gets a new voucher. While the nodes do not answer, the last one stays.
-    async fn read_again(&mut self) -> Result<(), Error> {
-        let words = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - MARKS_BYTES);
-        let purpose = marked(self.purpose.get(..words).unwrap_or_default(), RENEWAL_MARK);
-        match timeout(OTHERS_WITHIN, vouch(&self.client, &self.name, &purpose)).await {
+    /// Gets a new voucher. While the nodes do not answer, the previous voucher is kept.
+    async fn refresh_voucher(&mut self) -> Result<(), Error> {
+        let purpose_len = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - MARKS_BYTES);
+        let purpose = marked(self.purpose.get(..purpose_len).unwrap_or_default(), RENEWAL_MARK);
+        match timeout(DEPENDENCY_TIMEOUT, vouch(&self.client, &self.name, &purpose)).await {
             Ok(Ok(read)) => (self.role, self.voucher) = read,
             Ok(Err(error)) if is_refusal(&error) => return Err(error),
             Ok(Err(_)) | Err(_) => {}
@@ -174,19 +176,19 @@ impl Lease {
         Ok(())
     }
 
-    /// Shuts the account out, and ends its sessions.
+    /// Revokes the lease: locks the account and terminates its sessions.
     ///
     /// # Errors
-    /// No gateway has done so. The lease then ends with its term.
+    /// Fails if no gateway has revoked it. The lease then expires after its TTL.
     pub async fn end(&mut self) -> Result<(), Error> {
-        match self.ask(REVOKE, None).await {
+        match self.ask(REVOKE_PATH, None).await {
             // Gateways or nodes may have changed since the last read.
             Err(error)
-                if matches!(error.code, Code::NoGateway | Code::BadSignature) && self.read_again().await.is_ok() =>
+                if matches!(error.code, Code::NoGateway | Code::BadSignature) && self.refresh_voucher().await.is_ok() =>
             {
-                self.ask(REVOKE, None).await
+                self.ask(REVOKE_PATH, None).await
             }
-            ended => ended,
+            result => result,
         }
     }
 
@@ -200,7 +202,7 @@ impl Lease {
                 password,
             },
         };
-        request.to_any(self.client.identity(), &self.role.gateways).await
+        request.send_to_any(self.client.identity(), &self.role.gateways).await
     }
 }
 
@@ -221,7 +223,7 @@ async fn vouch(client: &Client, name: &LeaseId, purpose: &str) -> Result<(Role, 
     Ok((parse(&path, &opened)?, voucher))
 }
 
-/// A little less, so that programs which began together drift apart.
-fn spread(time: Duration) -> Duration {
+/// Shortens a duration by a random amount, so that programs that started together drift apart.
+fn with_jitter(time: Duration) -> Duration {
     time.mul_f64(rand::random_range(0.75..0.95))
 }

@@ -1,7 +1,8 @@
-//! The gateway: a daemon near databases. It gives programs accounts for one run, and changes passwords that are due
-//! (docs/leases.md, docs/contributing/design/leases.md). It keeps nothing itself, so any other gateway can take over at any moment.
+//! The gateway is a daemon that runs near databases. It creates temporary accounts for programs, and rotates passwords
+//! that are due (docs/leases.md, docs/contributing/design/leases.md). It is stateless, so any other gateway can take
+//! over at any moment.
 //!
-//! [`daemon`] serves; [`lease`] is the side of programs, [`operate`] that of operators.
+//! [`daemon`] is the server, [`lease`] is the client for programs, and [`operate`] is the client for operators.
 #![forbid(unsafe_code)]
 
 mod answers;
@@ -28,10 +29,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use symbolon_client::{Code, Error};
 
-/// Takes a line for people. It may quote a server.
+/// A callback that prints one line for the user. The line may quote a server.
 pub type Tell = fn(&str);
 
-/// Whether the nodes have refused, and were not merely unreachable.
+/// Returns whether the nodes denied the request, as opposed to being unreachable.
 #[must_use]
 pub fn is_refusal(error: &Error) -> bool {
     matches!(
@@ -48,7 +49,7 @@ fn is_outage(error: &Error) -> bool {
     )
 }
 
-/// An error with its reasons and the next step, in one line.
+/// Formats an error with its causes and the next step as one line.
 fn line(error: &Error) -> String {
     match &error.next {
         Some(next) => format!("{} ({next})", error.in_one_line()),

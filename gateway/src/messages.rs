@@ -1,4 +1,4 @@
-//! Requests to a gateway and its answers. Paths and fields are those of Vault's leases.
+//! A gateway's requests and responses. The paths and fields match Vault's lease API.
 
 use serde::{Deserialize, Serialize};
 use symbolon_accounts::lease::Id;
@@ -6,19 +6,19 @@ use symbolon_client::{Code, Error};
 
 use crate::roles::RoleName;
 
-/// The header with the voucher.
-pub(crate) const TOKEN: &str = "x-vault-token";
+/// The HTTP header that carries the voucher.
+pub(crate) const TOKEN_HEADER: &str = "x-vault-token";
 pub(crate) const HTTP_1: &[u8] = b"http/1.1";
-pub(crate) const RENEW: &str = "/v1/sys/leases/renew";
-pub(crate) const REVOKE: &str = "/v1/sys/leases/revoke";
-/// `DATABASE/creds` follows.
-pub(crate) const LOOKUP: &str = "/v1/sys/leases/lookup/";
-pub(crate) const HEALTH: &str = "/health";
+pub(crate) const RENEW_PATH: &str = "/v1/sys/leases/renew";
+pub(crate) const REVOKE_PATH: &str = "/v1/sys/leases/revoke";
+/// The path prefix for listing leases. `DATABASE/creds` follows it.
+pub(crate) const LOOKUP_PATH: &str = "/v1/sys/leases/lookup/";
+pub(crate) const HEALTH_PATH: &str = "/health";
 
 /// The mark of an operator's voucher for the list of leases.
-pub(crate) const LIST: &str = "lease list";
+pub(crate) const LIST_MARK: &str = "lease list";
 
-/// A lease: `main/creds/orders/k3v7xw2mqa`.
+/// The full name of a lease, such as `main/creds/orders/k3v7xw2mqa`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct LeaseId {
@@ -27,18 +27,18 @@ pub(crate) struct LeaseId {
 }
 
 impl LeaseId {
-    /// The mark of its holder's vouchers.
+    /// Returns the mark that the vouchers of the lease's holder must carry.
     pub(crate) fn mark(&self) -> String {
         format!("lease {}", self.id)
     }
 
-    /// The mark of an operator's voucher that ends it.
-    pub(crate) fn revoked(&self) -> String {
+    /// Returns the mark that an operator's voucher must carry to revoke the lease.
+    pub(crate) fn revocation_mark(&self) -> String {
         format!("lease revoke {}", self.id)
     }
 
-    /// The path of the request that begins it.
-    pub(crate) fn creds(&self) -> String {
+    /// Returns the path of the request that creates the lease.
+    pub(crate) fn creation_path(&self) -> String {
         format!("/v1/{}/creds/{}", self.role.database, self.role.role)
     }
 }
@@ -58,7 +58,7 @@ impl TryFrom<String> for LeaseId {
         };
         Ok(Self {
             role: format!("{database}/{role}").parse()?,
-            id: id.parse::<Id>().map_err(|bad| bad.message)?,
+            id: id.parse::<Id>().map_err(|error| error.message)?,
         })
     }
 }
@@ -70,14 +70,14 @@ pub(crate) struct LeaseRequest<P> {
     pub(crate) password: Option<P>,
 }
 
-/// A lease has begun, or is renewed.
+/// The response when a lease has been created or renewed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Granted<D> {
+pub(crate) struct LeaseResponse<D> {
     pub(crate) lease_id: LeaseId,
-    /// Seconds.
+    /// The lease's TTL, in seconds.
     pub(crate) lease_duration: u64,
     pub(crate) data: D,
-    /// What the program's user should know. Gateways of earlier builds send none.
+    /// Warnings for the program's user. Gateways of earlier builds send none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }
@@ -87,43 +87,43 @@ pub(crate) struct Login {
     pub(crate) username: String,
 }
 
-/// A lease, for operators.
+/// One lease in the list that operators see.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its name.
+    /// The lease's id.
     pub id: String,
-    /// Its role, without the database.
+    /// The lease's role, without the database.
     pub role: String,
-    /// Its holder's name.
+    /// The name of the principal that holds the lease.
     pub holder: String,
-    /// Its account on the server.
+    /// The name of the account on the server.
     pub account: String,
-    /// Seconds until its end; 0: it is over.
+    /// The seconds until the lease expires, or 0 if it is over.
     pub left_s: u64,
-    /// Its sessions.
+    /// The number of open sessions.
     pub sessions: usize,
-    /// Why it cannot be shut out or dropped.
+    /// The reason why the account cannot be locked or dropped.
     pub stuck: Option<String>,
 }
 
 /// The leases of a database.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Listing {
-    /// As last seen.
+    /// The leases as the gateway last saw them.
     pub leases: Vec<Listed>,
-    /// Why the gateway cannot look now.
+    /// The reason why the gateway cannot list the leases now.
     pub trouble: Option<String>,
 }
 
-/// An error: first what is wrong, then why.
+/// The body of an error response. `errors` holds the message, followed by its causes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Refused {
+pub(crate) struct ErrorResponse {
     errors: Vec<String>,
     code: u32,
     next: Option<String>,
 }
 
-impl From<&Error> for Refused {
+impl From<&Error> for ErrorResponse {
     fn from(error: &Error) -> Self {
         Self {
             errors: std::iter::once(&error.message).chain(&error.because).cloned().collect(),
@@ -133,12 +133,12 @@ impl From<&Error> for Refused {
     }
 }
 
-impl From<Refused> for Error {
-    fn from(refused: Refused) -> Self {
-        let mut lines = refused.errors.into_iter();
-        let code = Code::from_number(refused.code).unwrap_or(Code::Internal);
+impl From<ErrorResponse> for Error {
+    fn from(response: ErrorResponse) -> Self {
+        let mut lines = response.errors.into_iter();
+        let code = Code::from_number(response.code).unwrap_or(Code::Internal);
         let first = Self::new(code, lines.next().unwrap_or_default());
-        refused
+        response
             .next
             .into_iter()
             .fold(lines.fold(first, Self::because), Self::next)

@@ -1,4 +1,4 @@
-//! Metrics, as Prometheus reads them.
+//! The gateway's metrics, in the Prometheus text format.
 
 use std::fmt::Write as _;
 
@@ -9,11 +9,11 @@ use crate::daemon::Gateway;
 use crate::lock;
 use crate::messages::Listed;
 
-/// Accounts that cannot be dropped which are named one by one, for each database.
-const NAMED_MAX: usize = 20;
+/// The maximum number of accounts that cannot be dropped and get a metric of their own, for each database.
+const STUCK_ACCOUNTS_LISTED_MAX: usize = 20;
 
 /// Appends one metric; each row has its labels and its value.
-fn metric(text: &mut String, name: &str, help: &str, rows: impl IntoIterator<Item = (String, u64)>) {
+fn append_metric(text: &mut String, name: &str, help: &str, rows: impl IntoIterator<Item = (String, u64)>) {
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     let _ = writeln!(text, "# HELP symbolon_{name} {help}\n# TYPE symbolon_{name} {kind}");
     text.extend(
@@ -22,37 +22,37 @@ fn metric(text: &mut String, name: &str, help: &str, rows: impl IntoIterator<Ite
     );
 }
 
-fn labels(all: &[(&str, &str)]) -> String {
+fn labels(pairs: &[(&str, &str)]) -> String {
     let label = |(name, text): &(&str, &str)| {
         format!(
             "{name}=\"{}\"",
             text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', " ")
         )
     };
-    format!("{{{}}}", Vec::from_iter(all.iter().map(label)).join(","))
+    format!("{{{}}}", Vec::from_iter(pairs.iter().map(label)).join(","))
 }
 
-/// The metrics of a run of rotations that has ended at this time.
+/// Formats the metrics of a rotation run that finished at `now_ms`.
 #[must_use]
-pub fn of_rotations(all: &[(Path, Rotation)], now_ms: u64) -> String {
-    let running = || all.iter().filter(|(_, one)| !one.paused);
-    let due = running().map(|(path, one)| (labels(&[("path", path.as_str())]), one.due_ms() / 1000));
+pub fn of_rotations(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
+    let running = || rotations.iter().filter(|(_, rotation_record)| !rotation_record.paused);
+    let due = running().map(|(path, rotation_record)| (labels(&[("path", path.as_str())]), rotation_record.due_ms() / 1000));
     let held_up = running()
-        .filter_map(|(path, one)| Some((labels(&[("path", path.as_str()), ("why", one.held_up.as_ref()?)]), 1)));
+        .filter_map(|(path, rotation_record)| Some((labels(&[("path", path.as_str()), ("why", rotation_record.held_up.as_ref()?)]), 1)));
     let mut text = String::new();
-    metric(
+    append_metric(
         &mut text,
         "rotation_last_run_timestamp_seconds",
         "When the last run of rotations ended.",
         [(String::new(), now_ms / 1000)],
     );
-    metric(
+    append_metric(
         &mut text,
         "rotation_due_timestamp_seconds",
         "When the password is to change.",
         due,
     );
-    metric(
+    append_metric(
         &mut text,
         "rotation_held_up",
         "Why the password does not change.",
@@ -64,10 +64,10 @@ pub fn of_rotations(all: &[(Path, Rotation)], now_ms: u64) -> String {
 pub(crate) fn of_gateway(gateway: &Gateway) -> String {
     let [mut up, mut begun, mut states, mut stuck] = [const { Vec::new() }; 4];
     for (name, (served, _)) in &*lock(&gateway.databases) {
-        let seen = lock(&served.seen);
-        let (database, leases) = (("database", name.as_str()), seen.listing().leases);
-        up.push((labels(&[database]), u64::from(seen.away.is_none())));
-        begun.push((labels(&[database]), seen.begun));
+        let database_report = lock(&served.last_seen);
+        let (database, leases) = (("database", name.as_str()), database_report.listing().leases);
+        up.push((labels(&[database]), u64::from(database_report.list_error.is_none())));
+        begun.push((labels(&[database]), database_report.begun));
         let state = |lease: &Listed| match (&lease.stuck, lease.left_s) {
             (Some(_), _) => "stuck",
             (None, 0) => "over",
@@ -84,23 +84,23 @@ pub(crate) fn of_gateway(gateway: &Gateway) -> String {
                 ("why", lease.stuck.as_ref()?),
             ]))
         });
-        stuck.extend(named.take(NAMED_MAX).map(|labels| (labels, 1)));
+        stuck.extend(named.take(STUCK_ACCOUNTS_LISTED_MAX).map(|labels| (labels, 1)));
     }
-    let mut text = lock(&gateway.rotated).clone();
-    metric(
+    let mut text = lock(&gateway.rotation_metrics).clone();
+    append_metric(
         &mut text,
         "database_up",
         "Whether the gateway can work on the database.",
         up,
     );
-    metric(
+    append_metric(
         &mut text,
         "leases_begun_total",
         "Leases that this gateway has begun.",
         begun,
     );
-    metric(&mut text, "leases", "Accounts of leases on the database.", states);
-    metric(
+    append_metric(&mut text, "leases", "Accounts of leases on the database.", states);
+    append_metric(
         &mut text,
         "lease_not_dropped",
         "Why an account cannot be dropped.",

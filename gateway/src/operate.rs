@@ -1,42 +1,42 @@
-//! Lists and ends the leases of others. Both take the right to read `leases/<database>`.
+//! Lists and revokes other principals' leases. Both need permission to read `leases/<database>`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_client::{Client, Code, Error};
 
 use crate::ask::Request;
-use crate::messages::{LIST, LOOKUP, LeaseId, LeaseRequest, REVOKE};
+use crate::messages::{LIST_MARK, LOOKUP_PATH, LeaseId, LeaseRequest, REVOKE_PATH};
 pub use crate::messages::{Listed, Listing};
 use crate::roles::{Gateways, parse, path_of};
 
-/// The leases of a database.
+/// Lists the leases of a database.
 ///
 /// # Errors
-/// The nodes refuse, or no gateway answers.
+/// Fails if the nodes deny access, or no gateway answers.
 pub async fn list(client: &Client, database: &str) -> Result<Listing, Error> {
-    ask(
+    send_as_operator(
         client,
         database,
-        LIST,
-        ("LIST", &format!("{LOOKUP}{database}/creds")),
+        LIST_MARK,
+        ("LIST", &format!("{LOOKUP_PATH}{database}/creds")),
         (),
     )
     .await
 }
 
-/// Shuts the account of a lease out, and ends its sessions.
+/// Revokes a lease: locks its account and terminates its sessions.
 ///
 /// # Errors
-/// As [`list`]; or the database does not do it.
+/// Fails like [`list`], or if the database reports an error.
 pub async fn revoke(client: &Client, database: &str, lease: &Listed) -> Result<(), Error> {
     let lease_id = LeaseId::try_from(format!("{database}/creds/{}/{}", lease.role, lease.id));
-    let lease_id = lease_id.map_err(|bad| Error::new(Code::Malformed, bad))?;
-    let mark = lease_id.revoked();
-    ask(
+    let lease_id = lease_id.map_err(|message| Error::new(Code::Malformed, message))?;
+    let mark = lease_id.revocation_mark();
+    send_as_operator(
         client,
         database,
         &mark,
-        ("PUT", REVOKE),
+        ("PUT", REVOKE_PATH),
         LeaseRequest::<()> {
             lease_id,
             password: None,
@@ -45,7 +45,7 @@ pub async fn revoke(client: &Client, database: &str, lease: &Listed) -> Result<(
     .await
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn send_as_operator<T: DeserializeOwned>(
     client: &Client,
     database: &str,
     mark: &str,
@@ -54,12 +54,12 @@ async fn ask<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let record = path_of(database);
     let (opened, voucher) = client.vouch(&record, "", mark).await?;
-    let found: Gateways = parse(&record, &opened)?;
+    let contacts: Gateways = parse(&record, &opened)?;
     let request = Request {
         method,
         path,
         voucher: Some(&voucher),
         body,
     };
-    request.to_any(client.identity(), &found.gateways).await
+    request.send_to_any(client.identity(), &contacts.gateways).await
 }

@@ -1,5 +1,5 @@
-//! What is overdue and why. It is kept as metadata, which `symbolon status` shows without reading a secret. Each gateway changes
-//! only its own entries.
+//! Tracks which rotations are overdue, and why. This is stored as metadata, so that `symbolon status` can show it
+//! without reading a secret. Each gateway changes only its own entries.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,46 +11,50 @@ use symbolon_crypto::enc::sha256;
 use symbolon_wire::limits::{METADATA_ENTRIES_MAX, METADATA_TEXT_BYTES_MAX};
 use symbolon_wire::path::Path;
 
-/// Its metadata says what is overdue.
+/// The path of the secret whose metadata lists the overdue rotations.
 pub(crate) const PATH: &str = "rotation/overdue";
 const VALUE: &[u8] = b"symbolon status shows what the metadata says";
-/// When the next change is due, and when the oldest password was changed, ms since 1970.
-const NEXT: &str = "next";
-const OLDEST: &str = "oldest";
-/// How the keys begin that hold these two times for one database or program, and the notes of gateways. Problems have numbers.
-const TIMES: &str = "times:";
-const NOTE: &str = "note:";
-/// Between a path and the reason. Released builds show each entry that has it as a problem of a rotation.
-const BETWEEN: &str = ": ";
-/// Stands for it in notes.
-const IN_NOTES: &str = ":\u{a0}";
-/// Entries of each kind that are kept.
-const EACH_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
-/// Rotations run each hour, and gateways repeat their notes as often.
+/// The metadata keys for when the next rotation is due and when the oldest password was set, in milliseconds since
+/// 1970.
+const NEXT_DUE_KEY: &str = "next";
+const OLDEST_PASSWORD_KEY: &str = "oldest";
+/// The prefixes of the keys that hold these two times for one database or program, and of gateways' notes. The keys of
+/// problems are numbers.
+const TIMES_PREFIX: &str = "times:";
+const NOTE_PREFIX: &str = "note:";
+/// The separator between a path and the reason. Released builds show each entry that contains it as a problem of a
+/// rotation.
+const SEPARATOR: &str = ": ";
+/// The replacement for that separator in notes.
+const ESCAPED_SEPARATOR: &str = ":\u{a0}";
+/// The maximum number of entries of each kind.
+const ENTRIES_PER_KIND_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
+/// The age in milliseconds at which a due rotation counts as late and a note as stale. Rotations run every hour, and
+/// gateways repeat their notes as often.
 pub const LATE_MS: u64 = 2 * 3_600_000;
 
 /// Which rotations the caller may list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sees {
-    /// All: entries about others are left over.
+    /// The caller sees all rotations, so entries about any others are stale.
     All,
-    /// Those of one gateway.
+    /// The caller sees only the rotations of one gateway.
     Some,
 }
 
-/// What is overdue, as of the last runs.
+/// The overdue rotations and the gateways' warnings, as of the latest runs.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Overdue {
-    /// By secret: why its password does not change.
+    /// For each secret, the reason why its password is not rotated.
     problems: BTreeMap<String, String>,
-    /// By key: the next change that is due, and the oldest password; 0: none.
+    /// For each metadata key, when the next rotation is due and when the oldest password was set. 0 means none.
     times: BTreeMap<String, (u64, u64)>,
-    /// By key: when a gateway has said what.
+    /// For each metadata key, the time and text of a gateway's warning.
     notes: BTreeMap<String, (u64, String)>,
 }
 
-/// When the cluster was restored from backups, as t nodes say; 0: never. Passwords that changed since the backups are newer than the
-/// secrets.
+/// Returns when the cluster was restored from backups according to t nodes, or 0 if it never was. Passwords that were
+/// rotated since the backups are newer than the secrets.
 #[must_use]
 pub fn restored_ms(answers: &[(u16, Result<StatusReply, Error>)]) -> u64 {
     let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -59,25 +63,25 @@ pub fn restored_ms(answers: &[(u16, Result<StatusReply, Error>)]) -> u64 {
     restored.get(answers.len() / 2).copied().unwrap_or_default()
 }
 
-/// Makes the secret whose metadata gateways write.
+/// Creates the secret whose metadata gateways write, unless it exists.
 ///
 /// # Errors
-/// The nodes refuse, or do not answer.
+/// Fails if the nodes deny access or do not answer.
 pub async fn prepare(client: &Client) -> Result<(), Error> {
-    match Overdue::versioned(client).await? {
+    match Overdue::read_with_version(client).await? {
         Some(_) => Ok(()),
         None => client.put(PATH, VALUE, PutOptions::default()).await.map(drop),
     }
 }
 
-/// Notes what these records say.
-pub(crate) async fn retell(client: &Client, all: &[(Path, Rotation)], sees: Sees) -> Result<(), Error> {
-    change(client, |overdue| overdue.take_up(all, sees)).await
+/// Updates the metadata from these rotation records.
+pub(crate) async fn retell(client: &Client, rotations: &[(Path, Rotation)], sees: Sees) -> Result<(), Error> {
+    change(client, |overdue| overdue.update_from(rotations, sees)).await
 }
 
 /// Sets or removes a gateway's warning about a topic.
 pub(crate) async fn note(client: &Client, topic: &str, warning: Option<&str>, now_ms: u64) -> Result<(), Error> {
-    let key = key(NOTE, topic);
+    let key = key(NOTE_PREFIX, topic);
     change(client, |overdue| {
         overdue
             .notes
@@ -89,14 +93,14 @@ pub(crate) async fn note(client: &Client, topic: &str, warning: Option<&str>, no
     .await
 }
 
-fn key(kind: &str, of: &str) -> String {
-    format!("{kind}{:.16}", hex::encode(sha256(of.as_bytes())))
+fn key(kind: &str, subject: &str) -> String {
+    format!("{kind}{:.16}", hex::encode(sha256(subject.as_bytes())))
 }
 
-/// Changes the entries, also while others do.
+/// Modifies the entries with compare-and-swap, and retries if others modify them concurrently.
 async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Error> {
     for _ in 0..10 {
-        let (version, before) = Overdue::versioned(client).await?.unwrap_or_default();
+        let (version, before) = Overdue::read_with_version(client).await?.unwrap_or_default();
         let mut after = before.clone();
         change(&mut after);
         let set = after.entries();
@@ -112,61 +116,61 @@ async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Er
         match client.set_metadata(PATH, &change).await {
             Err(error) if error.code == Code::NotFound => prepare(client).await?,
             Err(error) if error.code == Code::Conflict => {}
-            done => return done.map(drop),
+            result => return result.map(drop),
         }
     }
-    Err(Error::new(Code::Conflict, format!("others change {PATH} all the time")))
+    Err(Error::new(Code::Conflict, format!("{PATH} keeps being modified concurrently")))
 }
 
-/// The earliest time that is not 0.
+/// Returns the earliest time that is not 0.
 fn earliest(times: impl IntoIterator<Item = u64>) -> u64 {
     times.into_iter().filter(|ms| *ms != 0).min().unwrap_or_default()
 }
 
 impl Overdue {
-    /// What the last runs have left; nothing if there was none.
+    /// Reads the results of the latest runs. They are empty if there was no run.
     ///
     /// # Errors
-    /// The nodes refuse, or do not answer.
+    /// Fails if the nodes deny access or do not answer.
     pub async fn read(client: &Client) -> Result<Self, Error> {
-        Ok(Self::versioned(client).await?.unwrap_or_default().1)
+        Ok(Self::read_with_version(client).await?.unwrap_or_default().1)
     }
 
-    async fn versioned(client: &Client) -> Result<Option<(u64, Self)>, Error> {
-        let kept = match client.metadata(PATH).await {
+    async fn read_with_version(client: &Client) -> Result<Option<(u64, Self)>, Error> {
+        let metadata = match client.metadata(PATH).await {
             Err(error) if error.code == Code::NotFound => return Ok(None),
-            kept => kept?,
+            metadata => metadata?,
         };
-        let entries = kept.custom.into_iter().map(|entry| (entry.key, entry.text));
-        Ok(Some((kept.metadata_version, Self::of(&entries.collect()))))
+        let entries = metadata.custom.into_iter().map(|entry| (entry.key, entry.text));
+        Ok(Some((metadata.metadata_version, Self::of(&entries.collect()))))
     }
 
     fn of(entries: &BTreeMap<String, String>) -> Self {
         let number = |text: &str| text.parse::<u64>().unwrap_or_default();
-        let mut found = Self::default();
+        let mut overdue = Self::default();
         for (key, text) in entries {
             let (first, rest) = text.split_once(' ').unwrap_or_default();
-            if key.starts_with(TIMES) {
-                found.times.insert(key.clone(), (number(first), number(rest)));
-            } else if key.starts_with(NOTE) {
-                found
+            if key.starts_with(TIMES_PREFIX) {
+                overdue.times.insert(key.clone(), (number(first), number(rest)));
+            } else if key.starts_with(NOTE_PREFIX) {
+                overdue
                     .notes
-                    .insert(key.clone(), (number(first), rest.replace(IN_NOTES, BETWEEN)));
-            } else if let Some((path, why)) = text.split_once(BETWEEN) {
-                found.problems.insert(path.to_owned(), why.to_owned());
+                    .insert(key.clone(), (number(first), rest.replace(ESCAPED_SEPARATOR, SEPARATOR)));
+            } else if let Some((path, reason)) = text.split_once(SEPARATOR) {
+                overdue.problems.insert(path.to_owned(), reason.to_owned());
             }
         }
         // Released builds write only the times of all rotations together.
-        let [next_ms, oldest_ms] = [NEXT, OLDEST].map(|key| entries.get(key).map_or(0, |text| number(text)));
-        if found.times.is_empty() && oldest_ms != 0 {
-            found.times.insert(TIMES.to_owned(), (next_ms, oldest_ms));
+        let [next_ms, oldest_ms] = [NEXT_DUE_KEY, OLDEST_PASSWORD_KEY].map(|key| entries.get(key).map_or(0, |text| number(text)));
+        if overdue.times.is_empty() && oldest_ms != 0 {
+            overdue.times.insert(TIMES_PREFIX.to_owned(), (next_ms, oldest_ms));
         }
-        found
+        overdue
     }
 
     fn entries(&self) -> BTreeMap<String, String> {
         let problems = self.problems.iter().enumerate();
-        let problems = problems.map(|(number, (path, why))| (format!("{number:02}"), format!("{path}{BETWEEN}{why}")));
+        let problems = problems.map(|(number, (path, reason))| (format!("{number:02}"), format!("{path}{SEPARATOR}{reason}")));
         let mut times = Vec::from_iter(&self.times);
         times.sort_by_key(|(_, times)| **times);
         let times = times
@@ -175,13 +179,13 @@ impl Overdue {
         let notes = self
             .notes
             .iter()
-            .map(|(key, (at_ms, text))| (key.clone(), format!("{at_ms} {}", text.replace(BETWEEN, IN_NOTES))));
+            .map(|(key, (at_ms, text))| (key.clone(), format!("{at_ms} {}", text.replace(SEPARATOR, ESCAPED_SEPARATOR))));
         let (next_ms, oldest_ms) = self.earliest();
-        let all = [(NEXT, next_ms), (OLDEST, oldest_ms)].map(|(key, ms)| (key.to_owned(), ms.to_string()));
+        let all = [(NEXT_DUE_KEY, next_ms), (OLDEST_PASSWORD_KEY, oldest_ms)].map(|(key, ms)| (key.to_owned(), ms.to_string()));
         let all = all
             .into_iter()
-            .chain(times.take(EACH_MAX))
-            .chain(notes.take(EACH_MAX))
+            .chain(times.take(ENTRIES_PER_KIND_MAX))
+            .chain(notes.take(ENTRIES_PER_KIND_MAX))
             .chain(problems);
         let fitted = |(key, text): (String, String)| {
             let mut text = text.replace(char::is_control, " ");
@@ -196,33 +200,33 @@ impl Overdue {
         (earliest(next), earliest(oldest))
     }
 
-    fn take_up(&mut self, all: &[(Path, Rotation)], sees: Sees) {
+    fn update_from(&mut self, rotations: &[(Path, Rotation)], sees: Sees) {
         if sees == Sees::All {
             self.problems.clear();
             self.times.clear();
         }
-        let key = |one: &Rotation| key(TIMES, &one.by.to_string());
-        for (path, one) in all {
+        let key = |rotation: &Rotation| key(TIMES_PREFIX, &rotation.by.to_string());
+        for (path, rotation) in rotations {
             self.problems.remove(path.as_str());
-            self.times.retain(|other, _| *other != key(one) && other != TIMES);
+            self.times.retain(|other, _| *other != key(rotation) && other != TIMES_PREFIX);
         }
-        for (path, one) in all.iter().filter(|(_, one)| !one.paused) {
-            let (next_ms, oldest_ms) = self.times.entry(key(one)).or_default();
-            *oldest_ms = earliest([*oldest_ms, one.since_ms]);
-            match &one.held_up {
-                Some(why) => drop(self.problems.insert(path.to_string(), why.clone())),
-                None => *next_ms = earliest([*next_ms, one.due_ms()]),
+        for (path, record) in rotations.iter().filter(|(_, record)| !record.paused) {
+            let (next_ms, oldest_ms) = self.times.entry(key(record)).or_default();
+            *oldest_ms = earliest([*oldest_ms, record.since_ms]);
+            match &record.held_up {
+                Some(reason) => drop(self.problems.insert(path.to_string(), reason.clone())),
+                None => *next_ms = earliest([*next_ms, record.due_ms()]),
             }
         }
     }
 
-    /// For an operator; `restored_ms` is that of [`restored_ms`].
+    /// Returns the warnings for an operator. `restored_ms` is the result of [`restored_ms`].
     #[must_use]
     pub fn warnings(&self, now_ms: u64, restored_ms: u64) -> Vec<String> {
         let problems = self
             .problems
             .iter()
-            .map(|(path, why)| format!("the password at {path} does not change: {why}"));
+            .map(|(path, reason)| format!("the password at {path} does not change: {reason}"));
         let notes = self
             .notes
             .values()
@@ -258,9 +262,9 @@ pub(crate) mod tests {
         )
     }
 
-    /// As the next reader finds it.
-    fn after(mut overdue: Overdue, one: (Path, Rotation), sees: Sees) -> Overdue {
-        overdue.take_up(&[one], sees);
+    /// Applies a rotation, and returns the state as the next reader would parse it.
+    fn after(mut overdue: Overdue, record: (Path, Rotation), sees: Sees) -> Overdue {
+        overdue.update_from(&[record], sees);
         Overdue::of(&overdue.entries())
     }
 
@@ -275,8 +279,8 @@ pub(crate) mod tests {
         );
         let restored = healthy.warnings(5_000, 2_001);
         assert!(restored[0].ends_with("symbolon rotation run"), "{restored:?}");
-        let told = after(healthy, rotation("db", Some("shop is still used")), Sees::All).warnings(u64::MAX, 0);
-        assert_eq!(told, ["the password at prod/db does not change: shop is still used"]);
+        let warnings = after(healthy, rotation("db", Some("shop is still used")), Sees::All).warnings(u64::MAX, 0);
+        assert_eq!(warnings, ["the password at prod/db does not change: shop is still used"]);
     }
 
     #[test]
@@ -284,15 +288,15 @@ pub(crate) mod tests {
         let mut overdue = Overdue::default();
         let mut later = rotation("c", None);
         later.1.every_s = 1 << 30;
-        for one in [rotation("a", Some("away")), rotation("b", None), later] {
-            overdue = after(overdue, one, Sees::Some);
+        for record in [rotation("a", Some("away")), rotation("b", None), later] {
+            overdue = after(overdue, record, Sees::Some);
         }
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 0).len(), 2);
     }
 
     #[test]
     fn the_entries_of_released_builds_are_read() {
-        let entries = [("00", "prod/db: away"), (NEXT, "5000"), (OLDEST, "2000")];
+        let entries = [("00", "prod/db: away"), (NEXT_DUE_KEY, "5000"), (OLDEST_PASSWORD_KEY, "2000")];
         let overdue = Overdue::of(&entries.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 2_001).len(), 3);
     }

@@ -1,4 +1,4 @@
-//! The records of rotations, and what they rotate, as secrets of the cluster.
+//! Stores rotation records, and the values that they rotate, as secrets in the cluster.
 
 use symbolon_accounts::AccountError;
 use symbolon_accounts::records::{Failed, ROTATIONS, Records, Rotation, SecretVersion};
@@ -8,19 +8,19 @@ use symbolon_wire::Code;
 
 use crate::rights::Rights;
 
-/// What the audit log says about these reads.
+/// The purpose that the audit log shows for these reads.
 const PURPOSE: &str = "rotation";
 
-/// The records in a cluster.
+/// The [`Records`] store that is backed by a cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Reads and writes them.
+    /// The client that reads and writes the records.
     pub client: Client,
     signed: Vec<Rights>,
 }
 
 impl Cluster {
-    /// Takes records as they are.
+    /// Creates a store that does not check records against the gateways' policies.
     #[must_use]
     pub fn new(client: Client) -> Self {
         Self {
@@ -29,15 +29,16 @@ impl Cluster {
         }
     }
 
-    /// For changing passwords. A gateway writes the records of its rotations: it could name another database there, and wait for
-    /// somebody with more rights to put a login of that one into its secret. So records must agree with the gateways' policies.
+    /// Creates a store for rotating passwords, which checks that records agree with the gateways' policies. A gateway
+    /// writes the records of its rotations, so it could name another database there, and wait for somebody with more
+    /// permissions to put credentials for that database into its secret.
     ///
     /// # Errors
-    /// The nodes do not answer.
+    /// Fails if the nodes do not answer.
     pub async fn checking(client: Client) -> Result<Self, Error> {
         let signed = match client.policies().await {
             Ok(policies) => policies.sources.iter().filter_map(Rights::of).collect(),
-            // The identity of a timer need not have this right.
+            // The identity of a timer may lack this permission.
             Err(error) if error.code == Code::Denied => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -47,15 +48,15 @@ impl Cluster {
     /// Fails if the policy of a gateway says that something else changes this secret.
     pub(crate) fn check(&self, path: &str, rotation: &Rotation) -> Result<(), Error> {
         let by = rotation.by.to_string();
-        let other = |rights: &Rights| {
+        let find_conflict = |rights: &Rights| {
             let signed = rights.rotations.get(path).filter(|signed| **signed != by)?;
             Some(format!(
                 "the record says that {by} changes {path}, and the policy of {} says {signed}",
                 rights.name()
             ))
         };
-        match self.signed.iter().find_map(other) {
-            Some(told) => Err(Error::new(Code::Denied, told).next(format!(
+        match self.signed.iter().find_map(find_conflict) {
+            Some(message) => Err(Error::new(Code::Denied, message).next(format!(
                 "see who wrote it: symbolon history {ROTATIONS}/{path}; then symbolon rotation add again"
             ))),
             None => Ok(()),
@@ -75,7 +76,7 @@ impl Records for Cluster {
             Err(error) if error.code == Code::NotFound => return Ok(None),
             opened => opened?,
         };
-        // The caller refuses a record that does not parse.
+        // The caller rejects a record that does not parse.
         if let Some(secret) = path.strip_prefix(ROTATIONS).and_then(|rest| rest.strip_prefix('/'))
             && let Ok(rotation) = serde_json::from_slice(opened.value.expose())
         {
@@ -108,27 +109,27 @@ impl Records for Cluster {
     }
 }
 
-/// Trouble with a server, as an error for people.
+/// Converts a database server's error to an error for the user.
 #[must_use]
-pub fn told(trouble: AccountError) -> Error {
-    let code = if trouble.is_final() {
+pub fn told(cause: AccountError) -> Error {
+    let code = if cause.is_final() {
         Code::LeaseOver
     } else {
         Code::Local
     };
-    let error = Error::new(code, trouble.message);
-    trouble
+    let error = Error::new(code, cause.message);
+    cause
         .because
         .into_iter()
         .fold(error, Error::because)
-        .next(trouble.next)
+        .next(cause.next)
 }
 
-/// Trouble with a server or with the records, as an error for people.
+/// Converts an error of a database server or of the record store to an error for the user.
 #[must_use]
 pub fn failed(failed: Failed<Error>) -> Error {
     match failed {
         Failed::Records(error) => error,
-        Failed::Trouble(trouble) => told(trouble),
+        Failed::Trouble(cause) => told(cause),
     }
 }

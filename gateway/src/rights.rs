@@ -1,5 +1,6 @@
-//! The policy of a gateway. Its first lines say what it was made for, so that commands can change it, and so that what operators
-//! have signed can be compared with the records, which gateways write.
+//! Generates and parses a gateway's policy. Its first lines list the databases and rotations that it covers, so that
+//! commands can change it, and so that what operators have signed can be compared with the records, which gateways
+//! write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -10,29 +11,29 @@ use symbolon_client::v1::PolicySource;
 use crate::overdue;
 use crate::roles::{LEASES, path_of};
 
-/// How these policies begin.
+/// The first line of every generated gateway policy.
 pub const MADE_BY: &str =
     "// Made by: symbolon database and symbolon rotation, which read the next lines and replace this file.";
 
-/// What a gateway works on.
+/// The databases and secrets that a gateway is allowed to manage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rights {
-    /// Its SPIFFE ID.
+    /// The gateway's SPIFFE ID.
     pub gateway: String,
-    /// Its databases.
+    /// The names of the databases that the gateway serves.
     pub databases: BTreeSet<String>,
-    /// Its secrets, each with the database or program that changes it.
+    /// The secrets that the gateway rotates, each with the database or program that changes it.
     pub rotations: BTreeMap<String, String>,
 }
 
 impl Rights {
-    /// Reads a policy, if [`Self::policy`] has made it.
+    /// Parses a policy that [`Self::policy`] generated. Returns `None` for any other policy.
     #[must_use]
     pub fn of(source: &PolicySource) -> Option<Self> {
         let mut rights = Self::default();
         let lines = source.text.strip_prefix(MADE_BY)?.lines();
-        for (what, text) in lines.filter_map(|line| line.trim_end().strip_prefix("// ")?.split_once(": ")) {
-            match (what, text.split_once(" by ")) {
+        for (label, text) in lines.filter_map(|line| line.trim_end().strip_prefix("// ")?.split_once(": ")) {
+            match (label, text.split_once(" by ")) {
                 ("gateway", _) => text.clone_into(&mut rights.gateway),
                 ("database", _) => drop(rights.databases.insert(text.to_owned())),
                 ("rotation", Some((path, by))) => drop(rights.rotations.insert(path.to_owned(), by.to_owned())),
@@ -42,13 +43,13 @@ impl Rights {
         Some(rights)
     }
 
-    /// The last part of the gateway's name.
+    /// Returns the last segment of the gateway's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.gateway.rsplit('/').next().unwrap_or_default()
     }
 
-    /// The policy, in Cedar. The gateway sees no other names than these, so it causes no refusals.
+    /// Generates the policy, in Cedar. The gateway can list only these names, so its requests cause no denials.
     #[must_use]
     pub fn policy(&self) -> String {
         let mut text = format!("{MADE_BY}\n// gateway: {}\n", self.gateway);
@@ -61,10 +62,10 @@ impl Rights {
         let secret = |path: &str| format!("Secret::\"{path}\"");
         let folder = |path: &str| format!("Folder::\"{path}\"");
         let records: Vec<String> = self.rotations.keys().map(|path| rotation_path(path)).collect();
-        let above = records
+        let ancestors = records
             .iter()
             .flat_map(|path| path.match_indices('/').filter_map(|(at, _)| path.get(..at)));
-        let above: BTreeSet<&str> = above.chain(["rotation", DATABASES, ROTATIONS, LEASES]).collect();
+        let ancestors: BTreeSet<&str> = ancestors.chain(["rotation", DATABASES, ROTATIONS, LEASES]).collect();
         let read = self.databases.iter().map(|name| secret(&format!("{DATABASES}/{name}")));
         let roles = self.databases.iter().map(|name| secret(&path_of(name)));
         let role_folders = self.databases.iter().map(|name| folder(&path_of(name))).collect();
@@ -95,7 +96,7 @@ impl Rights {
             (
                 "folders",
                 &["list"],
-                one_of("Folder", above.into_iter().map(folder).collect()),
+                one_of("Folder", ancestors.into_iter().map(folder).collect()),
             ),
             (
                 "status",

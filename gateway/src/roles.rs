@@ -1,4 +1,5 @@
-//! Roles, and where their gateways are. These records hold no secret: the right to read one is the right to use it.
+//! Role records, which also list their gateways. These records hold no secret: permission to read a role is permission
+//! to use it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,23 +18,24 @@ use crate::records::{Cluster, failed};
 /// The folder with all roles.
 pub const LEASES: &str = "leases";
 
-/// The secret whose readers may list and revoke a database's leases, and the folder with its roles.
+/// Returns the path of the secret whose readers may list and revoke a database's leases. It is also the folder of the
+/// database's roles.
 #[must_use]
 pub fn path_of(database: &str) -> String {
     format!("{LEASES}/{database}")
 }
 
-/// `main/orders`.
+/// The name of a role with its database, such as `main/orders`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoleName {
-    /// The database, as `database add` calls it.
+    /// The database's name, as given to `database add`.
     pub database: String,
-    /// The role.
+    /// The role's name within the database.
     pub role: String,
 }
 
 impl RoleName {
-    /// Where its record is.
+    /// Returns the path of the role's record.
     #[must_use]
     pub fn path(&self) -> String {
         format!("{LEASES}/{self}")
@@ -43,9 +45,9 @@ impl RoleName {
 impl FromStr for RoleName {
     type Err = String;
 
-    /// Also takes the path of its record.
+    /// Parses `DATABASE/ROLE`, or the path of the role's record.
     fn from_str(text: &str) -> Result<Self, String> {
-        Path::parse(text).map_err(|bad| bad.to_string())?;
+        Path::parse(text).map_err(|error| error.to_string())?;
         match text.split('/').collect::<Vec<_>>()[..] {
             [database, role] | [LEASES, database, role] => Ok(Self {
                 database: database.to_owned(),
@@ -62,16 +64,16 @@ impl fmt::Display for RoleName {
     }
 }
 
-/// What leases get.
+/// A role's record: the permissions, TTL and connection settings of its leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// The account whose rights they have.
+    /// The existing account whose privileges leases get.
     pub like: String,
-    /// Their term after each renewal, s.
+    /// The TTL of a lease after each renewal, in seconds.
     pub for_s: u64,
-    /// Where programs find the database.
+    /// The address at which programs reach the database.
     pub address: Address,
-    /// Where they find its gateways.
+    /// The gateways that serve the database.
     pub gateways: Vec<Contact>,
     /// How programs verify the database's certificate. It is missing if the database has no TLS, and in roles of earlier
     /// builds.
@@ -93,7 +95,7 @@ impl Role {
     }
 }
 
-/// Programs check the database's certificate chain and host name, as the gateway does.
+/// The settings with which programs verify the database's certificate chain and host name, as the gateway does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
     /// Whether a program trusts only `ca`, and not the CAs of its own machine too.
@@ -104,37 +106,38 @@ pub struct Verification {
     pub ca: Option<String>,
 }
 
-/// How to reach a gateway.
+/// The address and key of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
-    /// The last part of its name.
+    /// The last segment of the gateway's name.
     pub name: String,
-    /// `https://HOST:PORT`.
+    /// The gateway's URL, as `https://HOST:PORT`.
     pub url: String,
-    /// Its registered key, as SubjectPublicKeyInfo in hex. Programs accept no other.
+    /// The gateway's registered key, as SubjectPublicKeyInfo in hex. Programs accept no other key.
     pub key: String,
 }
 
 /// The gateways in the record of a database or of a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gateways {
-    /// Each has entered itself.
+    /// The gateways, each of which has added itself to the record.
     pub gateways: Vec<Contact>,
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
-/// The record that was read at `path`.
+/// Parses the record that was read from `path`.
 pub(crate) fn parse<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
-    let bad =
-        |_| Error::new(Code::Local, format!("{path} holds no record about leases")).next("symbolon lease add --help");
-    serde_json::from_slice(opened.value.expose()).map_err(bad)
+    let invalid =
+        |_| Error::new(Code::Local, format!("{path} is not a lease record")).next("symbolon lease add --help");
+    serde_json::from_slice(opened.value.expose()).map_err(invalid)
 }
 
-/// Enters a gateway in a record, and takes out those whose keys are not `live`. Returns the term, if it is a role.
+/// Adds a gateway to a record, and removes gateways whose keys are not in `live`. Returns the TTL if the record is a
+/// role.
 ///
-/// It replaces another address of the same gateway only in records that are not in `entered` yet: two processes with one identity
-/// would otherwise write in turn for ever.
+/// Another address of the same gateway is replaced only in records that are not in `entered` yet. Otherwise two
+/// processes with one identity would overwrite each other forever.
 pub(crate) async fn enter(
     cluster: &Cluster,
     path: &str,
@@ -146,24 +149,24 @@ pub(crate) async fn enter(
         let Some((version, before)) = find::<_, Gateways>(cluster, path).await.map_err(failed)? else {
             return Ok(None);
         };
-        let twin = before
+        let duplicate = before
             .gateways
             .iter()
             .find(|other| other.key == own.key && *other != own);
-        if let Some(twin) = twin.filter(|_| entered.contains(path)) {
-            let told = format!("another process at {} has the identity of {}", twin.url, own.name);
-            return Err(Error::new(Code::Conflict, told).next("give each gateway a name of its own"));
+        if let Some(duplicate) = duplicate.filter(|_| entered.contains(path)) {
+            let message = format!("another process at {} has the identity of {}", duplicate.url, own.name);
+            return Err(Error::new(Code::Conflict, message).next("give each gateway a name of its own"));
         }
         let mut after = before.clone();
         after
             .gateways
             .retain(|other| other.key != own.key && live.contains(&other.key));
         after.gateways.push(own.clone());
-        after.gateways.sort_by(|one, other| one.key.cmp(&other.key));
+        after.gateways.sort_by(|gateway, other| gateway.key.cmp(&other.key));
         if after == before || write(cluster, path, &after, Some(version)).await.map_err(failed)? {
             entered.insert(path.to_owned());
             return Ok(after.rest.get("for_s").and_then(serde_json::Value::as_u64));
         }
     }
-    Err(Error::new(Code::Conflict, format!("others change {path} all the time")))
+    Err(Error::new(Code::Conflict, format!("{path} keeps being modified concurrently")))
 }

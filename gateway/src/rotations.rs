@@ -1,4 +1,4 @@
-//! Changes the passwords that are due, for the gateway and for `symbolon rotation run`.
+//! Rotates the passwords that are due, for the gateway and for `symbolon rotation run`.
 
 use std::collections::BTreeMap;
 
@@ -13,42 +13,44 @@ use symbolon_wire::path::Path;
 use crate::overdue::{self, Sees, restored_ms};
 use crate::records::{Cluster, failed};
 
-/// Databases and programs that are worked on at once.
-const AT_ONCE: usize = 32;
+/// The maximum number of databases and programs that are rotated concurrently.
+const CONCURRENCY_MAX: usize = 32;
 
-/// Takes what has changed, and what has failed without holding up the rest.
+/// A callback that receives progress messages, and errors that do not stop the other rotations.
 pub type News<'a> = &'a (dyn Fn(Result<String, Error>) + Sync);
 
-/// The cluster's time, and when it was restored. Rotations are due by this one clock, whatever machine does them.
+/// The cluster's time, and when the cluster was restored. This clock decides when rotations are due, whichever machine
+/// runs them.
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
-    /// Now, ms since 1970.
+    /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
     restored_ms: u64,
 }
 
 impl Times {
-    /// Asks the nodes.
+    /// Fetches both times from the nodes.
     pub async fn of(client: &Client) -> Self {
         let restored_ms = restored_ms(&client.status().await);
-        // Log time may lag for a minute after a restore, and what changes now has changed since.
+        // Log time may lag for a minute after a restore, but a rotation that happens now must count as later than the
+        // restore.
         Self {
             now_ms: client.now_ms().max(restored_ms),
             restored_ms,
         }
     }
 
-    /// Whether the server may have a newer password than the secret: the change is then made anew.
+    /// Returns whether the server may have a newer password than the secret, in which case the rotation is repeated.
     #[must_use]
     pub fn is_stale(self, rotation: &Rotation) -> bool {
         !rotation.paused && rotation.since_ms < self.restored_ms
     }
 }
 
-/// The secrets that rotate, and how.
+/// Lists the secrets that are rotated, each with its rotation record.
 ///
 /// # Errors
-/// The nodes refuse, or do not answer.
+/// Fails if the nodes deny access or do not answer.
 pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
     let (cluster, mut all) = (Cluster::new(client.clone()), Vec::new());
     for record in client.secrets_below(ROTATIONS).await? {
@@ -58,8 +60,8 @@ pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)
             .and_then(|path| Path::parse(path.trim_start_matches('/')).ok());
         match find(&cluster, record.as_str()).await.map_err(failed) {
             // Removed records still show in their folder.
-            Ok(found) => all.extend(path.zip(found).map(|(path, (_, one))| (path, one))),
-            // One that is damaged, or that a newer build has written, does not hold up the others.
+            Ok(found) => all.extend(path.zip(found).map(|(path, (_, rotation_record))| (path, rotation_record))),
+            // A record that is damaged, or that a newer build has written, does not block the others.
             Err(error)
                 if matches!(error.code, Code::Local | Code::NoValidFragment)
                     || error.code.exit() == Exit::VerificationFailed =>
@@ -72,10 +74,11 @@ pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)
     Ok(all)
 }
 
-/// Tells `symbolon status` what the records say by now, and returns them. Without the right to that, all else still works.
+/// Publishes the current state of the rotations for `symbolon status`, and returns the records. A failure to publish is
+/// only a warning.
 ///
 /// # Errors
-/// As [`all`].
+/// Fails like [`all`].
 pub async fn retell(client: &Client, sees: Sees, tell: News<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
     let all = all(client, tell).await?;
     if let Err(error) = overdue::retell(client, &all, sees).await {
@@ -87,10 +90,11 @@ pub async fn retell(client: &Client, sees: Sees, tell: News<'_>) -> Result<Vec<(
     Ok(all)
 }
 
-/// Does what is due, and returns the records as they are afterwards. A database or program that fails holds up no other.
+/// Runs the rotations that are due, and returns the updated records. A database or program that fails does not block
+/// the others.
 ///
 /// # Errors
-/// As [`all`].
+/// Fails like [`all`].
 pub async fn run_due(
     client: &Client,
     programs: &Programs,
@@ -99,13 +103,13 @@ pub async fn run_due(
 ) -> Result<Vec<(Path, Rotation)>, Error> {
     let times = Times::of(client).await;
     let mut groups = BTreeMap::<String, Vec<_>>::new();
-    for (path, one) in all(client, tell).await? {
-        groups.entry(one.by.to_string()).or_default().push((path, one));
+    for (path, rotation_record) in all(client, tell).await? {
+        groups.entry(rotation_record.by.to_string()).or_default().push((path, rotation_record));
     }
     let cluster = Cluster::checking(client.clone()).await?;
     let groups = futures::stream::iter(groups.into_values());
     groups
-        .for_each_concurrent(AT_ONCE, |group| run_group(&cluster, programs, group, times, tell))
+        .for_each_concurrent(CONCURRENCY_MAX, |group| run_group(&cluster, programs, group, times, tell))
         .await;
     retell(client, sees, tell).await
 }
@@ -114,32 +118,32 @@ pub async fn run_due(
 async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rotation)>, times: Times, tell: News<'_>) {
     // Why the database is not tried again, and whether that matters before a change is due.
     let mut failing: Option<(String, bool)> = None;
-    for (path, one) in group {
+    for (path, rotation_record) in group {
         let tell = |news: Result<String, Error>| tell(news.map_err(|error| error.because(format!("this is {path}"))));
-        let asked = RotationRequest {
-            now: times.is_stale(&one),
+        let request = RotationRequest {
+            now: times.is_stale(&rotation_record),
             leaked: false,
             now_ms: times.now_ms,
         };
-        let held_up = match (cluster.check(path.as_str(), &one), &failing) {
+        let held_up = match (cluster.check(path.as_str(), &rotation_record), &failing) {
             (Err(error), _) => {
                 tell(Err(error.clone()));
                 error.message.clone()
             }
-            (_, Some((why, matters)))
-                if *matters || one.is_under_way() || one.due_ms() <= asked.now_ms || asked.now =>
+            (_, Some((reason, matters)))
+                if *matters || rotation_record.is_under_way() || rotation_record.due_ms() <= request.now_ms || request.now =>
             {
-                why.clone()
+                reason.clone()
             }
             (_, Some(_)) => continue,
             (_, None) => {
-                let done = run(cluster, programs, path.as_str(), asked, &|_| {}).await;
-                if let Err(Failed::Trouble(trouble)) = &done
-                    && (trouble.is_of_own_login() || trouble.is_of_absence())
+                let result = run(cluster, programs, path.as_str(), request, &|_| {}).await;
+                if let Err(Failed::Trouble(cause)) = &result
+                    && (cause.is_of_own_login() || cause.is_of_absence())
                 {
-                    failing = Some((trouble.brief(), trouble.is_of_own_login()));
+                    failing = Some((cause.brief(), cause.is_of_own_login()));
                 }
-                let news = done.map_err(failed).and_then(|outcome| ended(&path, &outcome));
+                let news = result.map_err(failed).and_then(|outcome| ended(&path, &outcome));
                 news.transpose().into_iter().for_each(tell);
                 continue;
             }
@@ -151,22 +155,22 @@ async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rot
     }
 }
 
-/// How a turn has ended, in words. What is not due is no news: cron sends a mail of each line.
+/// Describes the outcome of a rotation. Returns `None` if it was not due, because cron sends a mail for any output.
 ///
 /// # Errors
-/// The turn waits.
+/// Fails if the rotation must wait for sessions to close.
 pub fn ended(path: &Path, outcome: &Outcome) -> Result<Option<String>, Error> {
     match outcome {
         Outcome::Turned(by) => Ok(Some(format!("{path}: {by} works now, with a new password"))),
         Outcome::Replaced => Ok(Some(format!("{path} has a new value"))),
         Outcome::NotDue(_) | Outcome::Paused => Ok(None),
         Outcome::Waits { account, sessions } => {
-            let told = Error::new(
+            let error = Error::new(
                 Code::Local,
                 format!("{path} waits: programs still use {account}, and would be cut off"),
             );
             let next = "restart them, so that they take up the present login; or, after a leak: --leaked";
-            Err(sessions.iter().fold(told, Error::because).next(next))
+            Err(sessions.iter().fold(error, Error::because).next(next))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Ends the leases that are over, whichever gateway has made them, and drops their accounts.
+//! Revokes expired leases, whichever gateway created them, and drops their accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -11,20 +11,21 @@ use symbolon_crypto::enc::sha256;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::answers::short;
+use crate::answers::short_fingerprint;
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
-use crate::limits::{KEPT_S, OTHERS_WITHIN, RETRY_EVERY, SWEEP_EVERY, WORK_WITHIN};
+use crate::limits::{ACCOUNT_RETENTION_S, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY, DATABASE_TIMEOUT};
 use crate::roles::path_of;
 use crate::{line, lock};
 
-/// Sweeps one database. Dropping can take long, so it runs beside the urgent part.
+/// Sweeps one database forever. Dropping accounts can take long, so it runs concurrently with locking them, which is
+/// urgent.
 pub(crate) async fn sweep(gateway: Arc<Gateway>, served: Arc<ServedDatabase>) -> Infallible {
     let swept = Notify::new();
     let urgent = async {
         let mut half_made = BTreeSet::new();
         loop {
-            let next = close(&gateway, &served, &mut half_made).await;
+            let next = lock_expired(&gateway, &served, &mut half_made).await;
             swept.notify_one();
             sleep_until(next).await;
         }
@@ -32,58 +33,59 @@ pub(crate) async fn sweep(gateway: Arc<Gateway>, served: Arc<ServedDatabase>) ->
     let slow = async {
         loop {
             swept.notified().await;
-            if lock(&served.seen).away.is_none() {
+            if lock(&served.last_seen).list_error.is_none() {
                 let cleared = clear_replicas(&served).await;
-                lock(&served.seen).replicas = cleared.as_ref().err().map(line);
+                lock(&served.last_seen).replicas = cleared.as_ref().err().map(line);
                 remove(&served).await;
             }
-            let warning = lock(&served.seen).warning(&served.name);
+            let warning = lock(&served.last_seen).warning(&served.name);
             gateway.report(&served.name, warning).await;
         }
     };
     tokio::select! { never = urgent => never, never = slow => never }
 }
 
-/// Shuts out the accounts that are over. Returns when to look again.
-async fn close(gateway: &Gateway, served: &ServedDatabase, half_made: &mut BTreeSet<Id>) -> Instant {
-    let begun = Instant::now();
-    let found = served
-        .at_once(begun + WORK_WITHIN, &(), |lender, ()| Box::pin(lender.list()))
+/// Locks the accounts whose leases are over. Returns the time of the next sweep.
+async fn lock_expired(gateway: &Gateway, served: &ServedDatabase, incomplete: &mut BTreeSet<Id>) -> Instant {
+    let started = Instant::now();
+    let listing = served
+        .run_unqueued(started + DATABASE_TIMEOUT, &(), |lender, ()| Box::pin(lender.list()))
         .await;
-    let mut open = found.clone().unwrap_or_default();
-    lock(&served.seen).note(found);
+    let mut open = listing.clone().unwrap_or_default();
+    lock(&served.last_seen).note(listing);
     open.retain(|account| account.closed_for_s().is_none());
     let (over, held): (Vec<_>, Vec<_>) = open
         .into_iter()
         .partition(|account| account.left_s() == 0 || account.holder().is_none());
-    let seen_before = std::mem::take(half_made);
+    let seen_before = std::mem::take(incomplete);
     for account in over {
-        // Another gateway may be making it just now.
+        // Another gateway may be creating the account right now.
         if account.holder().is_some() || seen_before.contains(&account.id) {
             end(served, &account.id).await;
         } else {
-            half_made.insert(account.id);
+            incomplete.insert(account.id);
         }
     }
     let ends = held.iter().map(|account| Duration::from_secs(account.left_s()));
-    let next = begun + ends.fold(SWEEP_EVERY, Duration::min);
-    for account in without_holder(gateway, &served.name, held).await {
+    let next = started + ends.fold(SWEEP_EVERY, Duration::min);
+    for account in orphaned_accounts(gateway, &served.name, held).await {
         end(served, &account.id).await;
     }
     next
 }
 
 async fn end(served: &ServedDatabase, id: &Id) {
-    let done = served
-        .at_once(Instant::now() + WORK_WITHIN, id, |lender, id| {
+    let result = served
+        .run_unqueued(Instant::now() + DATABASE_TIMEOUT, id, |lender, id| {
             Box::pin(lender.end(id, None))
         })
         .await;
-    lock(&served.seen).tried(id, &done);
+    lock(&served.last_seen).record_outcome(id, &result);
 }
 
-/// The accounts whose holder is suspended, removed or expired, or has another key. Jobs are in no list of principals.
-async fn without_holder(gateway: &Gateway, database: &str, mut held: Vec<Account>) -> Vec<Account> {
+/// Returns the accounts whose holder is suspended, removed or expired, or has another key. Jobs are skipped, because
+/// they are not in the list of principals.
+async fn orphaned_accounts(gateway: &Gateway, database: &str, mut held: Vec<Account>) -> Vec<Account> {
     held.retain(|account| {
         account
             .holder()
@@ -92,80 +94,81 @@ async fn without_holder(gateway: &Gateway, database: &str, mut held: Vec<Account
     if held.is_empty() {
         return held;
     }
-    // Asked after the accounts were listed, so that it knows all their holders. While the cluster is away, leases go on.
-    let Ok(Ok(live)) = timeout(OTHERS_WITHIN, gateway.live_principals()).await else {
+    // This list is fetched after the accounts, so that it includes all their holders. While the cluster is unreachable,
+    // leases continue.
+    let Ok(Ok(live)) = timeout(DEPENDENCY_TIMEOUT, gateway.live_principals()).await else {
         return Vec::new();
     };
-    let live = BTreeMap::from_iter(live.iter().map(|one| (hex::encode(&one.id), one)));
-    let counts = |holder: Holder| {
+    let live = BTreeMap::from_iter(live.iter().map(|principal| (hex::encode(&principal.id), principal)));
+    let is_active = |holder: Holder| {
         let role = format!("{}/{}", path_of(database), holder.role);
-        live.get(&holder.principal).is_some_and(|one| {
-            one.keys.iter().any(|key| short(&sha256(key)) == holder.key)
-                && !one.suspensions.iter().any(|part| part.covers(&role))
+        live.get(&holder.principal).is_some_and(|principal| {
+            principal.keys.iter().any(|key| short_fingerprint(&sha256(key)) == holder.key)
+                && !principal.suspensions.iter().any(|part| part.covers(&role))
         })
     };
-    held.retain(|account| !account.holder().is_some_and(counts));
+    held.retain(|account| !account.holder().is_some_and(is_active));
     held
 }
 
 async fn clear_replicas(served: &ServedDatabase) -> Result<(), Error> {
-    let mut done = served
-        .at_once(Instant::now() + WORK_WITHIN, &(), |lender, ()| {
+    let mut result = served
+        .run_unqueued(Instant::now() + DATABASE_TIMEOUT, &(), |lender, ()| {
             Box::pin(lender.mirror())
         })
         .await;
-    if lock(&served.seen).accounts.is_empty() {
-        return done;
+    if lock(&served.last_seen).accounts.is_empty() {
+        return result;
     }
     let record = served.record();
     for address in &record.replicas {
-        let with = (&served.name, &record, address);
-        let cleared = served.at_once(
-            Instant::now() + OTHERS_WITHIN,
-            &with,
+        let arguments = (&served.name, &record, address);
+        let cleared = served.run_unqueued(
+            Instant::now() + DEPENDENCY_TIMEOUT,
+            &arguments,
             |lender, (name, record, address)| {
                 Box::pin(async move { lender.clear(&mut Lender::log_in(name, record, address).await?).await })
             },
         );
-        done = done.and(
+        result = result.and(
             cleared
                 .await
                 .map_err(|error| error.because(format!("the replica is {address}"))),
         );
     }
-    done
+    result
 }
 
-/// Drops accounts until the next sweep is due. Those that have failed before come last, the longest ago first.
+/// Drops accounts until the next sweep is due. Accounts that failed before come last, starting with the oldest failure.
 async fn remove(served: &ServedDatabase) {
     let mut due: Vec<(Option<Instant>, u32, Id)> = {
-        let seen = lock(&served.seen);
-        let old = seen
+        let database_report = lock(&served.last_seen);
+        let old = database_report
             .accounts
             .iter()
-            .filter(|account| account.closed_for_s() >= Some(KEPT_S));
+            .filter(|account| account.closed_for_s() >= Some(ACCOUNT_RETENTION_S));
         // In random order, so that gateways share the work.
         old.map(|account| {
             (
-                seen.stuck.get(&account.id).map(|(at, _)| *at),
+                database_report.stuck.get(&account.id).map(|(at, _)| *at),
                 rand::random(),
                 account.id.clone(),
             )
         })
         .collect()
     };
-    due.retain(|(tried, ..)| tried.is_none_or(|at| at.elapsed() >= RETRY_EVERY / 2));
+    due.retain(|(failed_at, ..)| failed_at.is_none_or(|at| at.elapsed() >= RETRY_EVERY / 2));
     due.sort_unstable();
-    let begun = Instant::now();
+    let started = Instant::now();
     for (_, _, id) in &due {
-        if begun.elapsed() >= SWEEP_EVERY {
+        if started.elapsed() >= SWEEP_EVERY {
             return;
         }
-        let done = served
-            .at_once(Instant::now() + RETRY_EVERY, id, |lender, id| {
-                Box::pin(lender.remove(id, KEPT_S))
+        let result = served
+            .run_unqueued(Instant::now() + RETRY_EVERY, id, |lender, id| {
+                Box::pin(lender.remove(id, ACCOUNT_RETENTION_S))
             })
             .await;
-        lock(&served.seen).tried(id, &done);
+        lock(&served.last_seen).record_outcome(id, &result);
     }
 }

@@ -1,6 +1,6 @@
-//! Backups: the store and the wrapped keys of a running or stopped node. A backup opens only with this node's token,
-//! and a restored node has forgotten what it acknowledged after the backup; `docs/operations/backup.md` says when that
-//! is safe.
+//! Backs up and restores the store and the wrapped keys of a running or stopped node. A backup opens only with this
+//! node's HSM token, and a restored node has forgotten what it acknowledged after the backup.
+//! `docs/operations/backup.md` says when that is safe.
 
 use crate::clocks;
 use crate::config::Config;
@@ -17,34 +17,34 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use symbolon_store::backup::{self, BackupError, Checked};
 
-/// The store and the wrapped keys, in a backup.
-const STORE: &str = "db";
-const KEYS: &str = "keys";
-/// Beside them after a restore: when that was, ms since 1970.
-const RESTORED: &str = "restored";
-/// Where a backup in one file is packed or unpacked, in the node's folder.
-const PARTS: &str = "backup";
+/// The names of the store's directory and of the key file, in a backup and in the data directory.
+const STORE_DIR: &str = "db";
+const KEY_FILE: &str = "keys";
+/// The file that holds the time of the last restore, in milliseconds since 1970.
+const RESTORED_AT_FILE: &str = "restored";
+/// The name of the temporary directory in which a tar backup is packed or unpacked, inside the data directory.
+const STAGING_DIR: &str = "backup";
 
-/// Why a backup was not made or not restored.
+/// An error in creating or restoring a backup.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OfflineError {
+pub(crate) enum BackupCommandError {
     #[error(transparent)]
     Store(#[from] BackupError),
     #[error("{}: {reason}", path.display())]
     File {
-        /// The file.
+        /// The file that could not be read or written.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: io::Error,
     },
-    /// The file ends before the backup does.
-    #[error("{}: the backup is incomplete, because the file ends too early: copy it again, or take another one", path.display())]
-    CutShort {
-        /// The file.
+    /// The backup file is truncated.
+    #[error("{}: the backup is incomplete, because the file ends too early: copy it again, or use another backup", path.display())]
+    Truncated {
+        /// The backup file.
         path: PathBuf,
     },
-    /// Its keys belong to another token.
-    #[error("this is no backup of node {node}: its keys do not open with this node's token")]
+    /// The backup's keys belong to another HSM token.
+    #[error("this is not a backup of node {node}: its keys do not open with this node's token")]
     OtherNode {
         /// The node to restore.
         node: u16,
@@ -55,54 +55,54 @@ pub(crate) enum OfflineError {
          mv {0} {0}.before", data.display()
     )]
     HasData {
-        /// Its folder.
+        /// The node's data directory.
         data: PathBuf,
     },
-    /// The target exists.
+    /// The backup's destination already exists.
     #[error("{} exists; give a path that does not", path.display())]
     Exists {
-        /// The target.
+        /// The destination.
         path: PathBuf,
     },
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> OfflineError {
+fn file_error(path: &Path) -> impl Fn(io::Error) -> BackupCommandError {
     let path = path.to_owned();
-    move |reason| OfflineError::File {
+    move |reason| BackupCommandError::File {
         path: path.clone(),
         reason,
     }
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), OfflineError> {
-    std::fs::copy(from, to).map_err(at(from))?;
-    File::open(to).and_then(|file| file.sync_all()).map_err(at(to))
+fn copy(from: &Path, to: &Path) -> Result<(), BackupCommandError> {
+    std::fs::copy(from, to).map_err(file_error(from))?;
+    File::open(to).and_then(|file| file.sync_all()).map_err(file_error(to))
 }
 
-/// Whether a backup is one file, or a stream.
-fn is_file(path: &Path) -> bool {
+/// Returns whether a backup path names a tar file or a stream, rather than a directory.
+fn is_tar(path: &Path) -> bool {
     path == Path::new("-")
         || path
             .extension()
             .is_some_and(|ending| ending.eq_ignore_ascii_case("tar"))
 }
 
-/// This command's own working folder in the node's folder: two commands may run at once. Removes those that killed
-/// commands have left.
-pub(crate) fn working_folder(data: &Path, name: &str) -> Result<PathBuf, OfflineError> {
+/// Returns a working directory for this process inside the data directory, because two commands may run concurrently.
+/// Removes the working directories that killed commands left behind.
+pub(crate) fn working_directory(data: &Path, name: &str) -> Result<PathBuf, BackupCommandError> {
     let entries = match std::fs::read_dir(data) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        entries => Some(entries.map_err(at(data))?),
+        entries => Some(entries.map_err(file_error(data))?),
     };
     for entry in entries.into_iter().flatten() {
-        let folder = entry.map_err(at(data))?.path();
+        let folder = entry.map_err(file_error(data))?.path();
         let is_of_name = folder.file_stem().is_some_and(|stem| stem == name);
         let process = folder.extension().and_then(|id| id.to_str()?.parse().ok());
         if let Some(process) = process.filter(|_| is_of_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
             && let Err(error) = clear(&folder)
         {
-            // It may belong to root, and takes only room.
+            // The directory may belong to root, and it only wastes space.
             eprintln!("warning: an interrupted command left files: {error}");
         }
     }
@@ -111,30 +111,30 @@ pub(crate) fn working_folder(data: &Path, name: &str) -> Result<PathBuf, Offline
     Ok(own)
 }
 
-/// Removes a working folder.
-pub(crate) fn clear(parts: &Path) -> Result<(), OfflineError> {
-    match std::fs::remove_dir_all(parts) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(parts)(error)),
+/// Removes a working directory, if it exists.
+pub(crate) fn clear(staging: &Path) -> Result<(), BackupCommandError> {
+    match std::fs::remove_dir_all(staging) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(staging)(error)),
         _ => Ok(()),
     }
 }
 
 /// Copies a node's data to `to`, and reads the copy back before it reports success.
-pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), OfflineError> {
-    if is_file(to) && to.exists() {
-        return Err(OfflineError::Exists { path: to.to_owned() });
+pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), BackupCommandError> {
+    if is_tar(to) && to.exists() {
+        return Err(BackupCommandError::Exists { path: to.to_owned() });
     }
     let began = std::time::SystemTime::now();
-    let checked = match is_file(to) {
-        false => gather(config, to)?,
+    let checked = match is_tar(to) {
+        false => copy_node_data(config, to)?,
         true => {
-            let parts = working_folder(&config.data, PARTS)?;
-            let packed = gather(config, &parts).and_then(|checked| pack(&parts, to).map(|()| checked));
-            clear(&parts)?;
+            let staging = working_directory(&config.data, STAGING_DIR)?;
+            let packed = copy_node_data(config, &staging).and_then(|checked| pack(&staging, to).map(|()| checked));
+            clear(&staging)?;
             packed?
         }
     };
-    let told = format!(
+    let summary = format!(
         "copied node {} to {} at {}\nRead again, each block by its checksum: {} records, {} MB.\n\
          It opens only with this node's token. No backup survives the loss of more than n - t tokens.",
         config.node,
@@ -143,38 +143,38 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), OfflineError> {
         checked.records,
         checked.bytes / 1_000_000
     );
-    tell(to, &told)
+    print_summary(to, &summary)
 }
 
-/// Says what was done; on stderr if stdout takes the backup itself. A closed pipe is no failure.
-fn tell(backup: &Path, told: &str) -> Result<(), OfflineError> {
-    let told = match backup == Path::new("-") {
-        true => writeln!(io::stderr(), "{told}"),
-        false => writeln!(io::stdout(), "{told}"),
+/// Prints a summary, to stderr if the backup itself goes to stdout. A closed pipe is not an error.
+fn print_summary(backup: &Path, summary: &str) -> Result<(), BackupCommandError> {
+    let written = match backup == Path::new("-") {
+        true => writeln!(io::stderr(), "{summary}"),
+        false => writeln!(io::stdout(), "{summary}"),
     };
-    match told {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(at(Path::new("standard output"))(error)),
+    match written {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(file_error(Path::new("standard output"))(error)),
         _ => Ok(()),
     }
 }
 
-/// Copies the store and the keys into one folder.
-fn gather(config: &Config, to: &Path) -> Result<Checked, OfflineError> {
-    let store = to.join(STORE);
-    match copies::ask(&config.data).map_err(at(&config.data))? {
+/// Copies the store and the keys into one directory, and verifies the copy.
+fn copy_node_data(config: &Config, to: &Path) -> Result<Checked, BackupCommandError> {
+    let store = to.join(STORE_DIR);
+    match copies::ask(&config.data).map_err(file_error(&config.data))? {
         // The running node's copy shares files with its store, and is deleted afterwards; a restore copies them.
         Some(running) => backup::restore(&running.store, &store)?,
-        None => backup::backup(&config.data.join(STORE), &store)?,
+        None => backup::backup(&config.data.join(STORE_DIR), &store)?,
     }
-    copy(&config.data.join(KEYS), &to.join(KEYS))?;
+    copy(&config.data.join(KEY_FILE), &to.join(KEY_FILE))?;
     copy_rosters(&config.data, to)?;
     Ok(backup::check(&store)?)
 }
 
-/// Writes a backup's folder as one file.
-pub(crate) fn archive(parts: &Path, out: impl Write) -> io::Result<()> {
+/// Writes a backup directory as a tar archive.
+pub(crate) fn archive(staging: &Path, out: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(io::BufWriter::new(out));
-    archive.append_dir_all(".", parts)?;
+    archive.append_dir_all(".", staging)?;
     archive
         .into_inner()?
         .into_inner()
@@ -182,15 +182,15 @@ pub(crate) fn archive(parts: &Path, out: impl Write) -> io::Result<()> {
         .flush()
 }
 
-fn pack(parts: &Path, to: &Path) -> Result<(), OfflineError> {
+fn pack(staging: &Path, to: &Path) -> Result<(), BackupCommandError> {
     if to == Path::new("-") {
-        return archive(parts, io::stdout().lock()).map_err(at(to));
+        return archive(staging, io::stdout().lock()).map_err(file_error(to));
     }
     let mut new = File::options();
-    let file = new.write(true).create_new(true).mode(0o600).open(to).map_err(at(to))?;
-    let kept = file.try_clone().map_err(at(to))?;
-    let packed = archive(parts, file).and_then(|()| kept.sync_all());
-    let packed = packed.and_then(|()| same(parts, to)).map_err(at(to));
+    let file = new.write(true).create_new(true).mode(0o600).open(to).map_err(file_error(to))?;
+    let handle = file.try_clone().map_err(file_error(to))?;
+    let packed = archive(staging, file).and_then(|()| handle.sync_all());
+    let packed = packed.and_then(|()| verify_archive(staging, to)).map_err(file_error(to));
     if packed.is_err() {
         // A broken file must not pass for a backup. If this fails too, the caller still gets the first error.
         let _ = std::fs::remove_file(to);
@@ -199,19 +199,19 @@ fn pack(parts: &Path, to: &Path) -> Result<(), OfflineError> {
 }
 
 /// Reads a packed backup back, and compares it with what was packed.
-fn same(parts: &Path, packed: &Path) -> io::Result<()> {
+fn verify_archive(staging: &Path, packed: &Path) -> io::Result<()> {
     let mut archive = tar::Archive::new(io::BufReader::new(File::open(packed)?));
-    let differs = || io::Error::other("what was written is not what is read; the disk may be bad");
+    let differs = || io::Error::other("the backup differs from what was written; the disk may be faulty");
     for entry in archive.entries()? {
         let mut entry = entry?;
         if !entry.header().entry_type().is_file() {
             continue;
         }
-        let mut file = io::BufReader::new(File::open(parts.join(entry.path()?))?);
-        let (mut one, mut other) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
+        let mut file = io::BufReader::new(File::open(staging.join(entry.path()?))?);
+        let (mut archived, mut original) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
         loop {
-            let length = entry.read(&mut one)?;
-            let (read, expected) = (one.get(..length), other.get_mut(..length).ok_or_else(differs)?);
+            let length = entry.read(&mut archived)?;
+            let (read, expected) = (archived.get(..length), original.get_mut(..length).ok_or_else(differs)?);
             file.read_exact(expected)?;
             if read != Some(&*expected) {
                 return Err(differs());
@@ -225,80 +225,81 @@ fn same(parts: &Path, packed: &Path) -> io::Result<()> {
 }
 
 /// Restores a backup as a stopped node's data.
-pub(crate) fn restore(config: &Config, from: &Path) -> Result<(), OfflineError> {
-    if config.data.join(STORE).exists() {
-        return Err(OfflineError::HasData {
+pub(crate) fn restore(config: &Config, from: &Path) -> Result<(), BackupCommandError> {
+    if config.data.join(STORE_DIR).exists() {
+        return Err(BackupCommandError::HasData {
             data: config.data.clone(),
         });
     }
     fetch(config, from)?;
-    let path = config.data.join(RESTORED);
-    std::fs::write(&path, clocks::wall_ms().to_string()).map_err(at(&path))?;
+    let path = config.data.join(RESTORED_AT_FILE);
+    std::fs::write(&path, clocks::wall_ms().to_string()).map_err(file_error(&path))?;
     let source = match from == Path::new("-") {
         true => String::new(),
         false => format!(" from {}", from.display()),
     };
-    let told = format!(
+    let summary = format!(
         "restored node {}{source}\n\
          It has forgotten what it acknowledged since the backup: start it only while the other nodes are up.",
         config.node
     );
-    tell(Path::new(""), &told)
+    print_summary(Path::new(""), &summary)
 }
 
-/// When the node's data was restored last, ms since 1970; 0: never, or nobody knows.
+/// Returns when the node's data was last restored, in milliseconds since 1970, or 0 if never or unknown.
 pub(crate) fn restored_ms(data: &Path) -> u64 {
-    let told = std::fs::read_to_string(data.join(RESTORED)).unwrap_or_default();
-    told.trim().parse().unwrap_or_default()
+    let text = std::fs::read_to_string(data.join(RESTORED_AT_FILE)).unwrap_or_default();
+    text.trim().parse().unwrap_or_default()
 }
 
 /// Creates the node's data from a backup.
-pub(crate) fn fetch(config: &Config, from: &Path) -> Result<(), OfflineError> {
-    crate::token::make_folder(&config.data).map_err(at(&config.data))?;
-    if is_file(from) {
-        let parts = working_folder(&config.data, PARTS)?;
+pub(crate) fn fetch(config: &Config, from: &Path) -> Result<(), BackupCommandError> {
+    crate::token::create_data_directory(&config.data).map_err(file_error(&config.data))?;
+    if is_tar(from) {
+        let staging = working_directory(&config.data, STAGING_DIR)?;
         let packed: Box<dyn Read> = match from == Path::new("-") {
             true => Box::new(io::stdin().lock()),
-            false => Box::new(File::open(from).map_err(at(from))?),
+            false => Box::new(File::open(from).map_err(file_error(from))?),
         };
         let mut archive = tar::Archive::new(io::BufReader::new(packed));
-        let unpacked = archive.unpack(&parts).map_err(|error| {
+        let unpacked = archive.unpack(&staging).map_err(|error| {
             let is_full = error.kind() == io::ErrorKind::StorageFull;
             match archive.into_inner().read(&mut [0]) {
-                Ok(0) if !is_full => OfflineError::CutShort { path: from.to_owned() },
-                _ => at(from)(error),
+                Ok(0) if !is_full => BackupCommandError::Truncated { path: from.to_owned() },
+                _ => file_error(from)(error),
             }
         });
-        let put_back = unpacked.and_then(|()| put_back(config, &parts));
-        clear(&parts)?;
-        put_back.map_err(|error| match error {
-            // It ends between two of its files.
-            OfflineError::Store(BackupError::NoStore { .. }) => OfflineError::CutShort { path: from.to_owned() },
+        let restored = unpacked.and_then(|()| restore_directory(config, &staging));
+        clear(&staging)?;
+        restored.map_err(|error| match error {
+            // The archive is truncated between two of its files.
+            BackupCommandError::Store(BackupError::NoStore { .. }) => BackupCommandError::Truncated { path: from.to_owned() },
             error => error,
         })
     } else {
-        put_back(config, from)
+        restore_directory(config, from)
     }
 }
 
-fn put_back(config: &Config, from: &Path) -> Result<(), OfflineError> {
+fn restore_directory(config: &Config, from: &Path) -> Result<(), BackupCommandError> {
     // Without the token this cannot check whose backup it is; the first start does.
     if let Ok(token) = Token::open(config)
         && let Ok(KeyFile { k_token: Some(key), .. }) = KeyFile::read(from)
         && let Err(TokenError::WrongToken) = token.k_token(&key)
     {
-        return Err(OfflineError::OtherNode { node: config.node });
+        return Err(BackupCommandError::OtherNode { node: config.node });
     }
-    backup::check(&from.join(STORE))?;
-    backup::restore(&from.join(STORE), &config.data.join(STORE))?;
+    backup::check(&from.join(STORE_DIR))?;
+    backup::restore(&from.join(STORE_DIR), &config.data.join(STORE_DIR))?;
     copy_rosters(from, &config.data)?;
-    copy(&from.join(KEYS), &config.data.join(KEYS))
+    copy(&from.join(KEY_FILE), &config.data.join(KEY_FILE))
 }
 
-/// Without them, a node that has replaced another would have to ask the others who is in force before it starts.
-fn copy_rosters(from: &Path, to: &Path) -> Result<(), OfflineError> {
+/// Copies the roster file. Without it, a node that has replaced another would have to ask the others for the current
+/// roster before it starts.
+fn copy_rosters(from: &Path, to: &Path) -> Result<(), BackupCommandError> {
     match rosters::path(from) {
-        kept if kept.exists() => copy(&kept, &rosters::path(to)),
+        source if source.exists() => copy(&source, &rosters::path(to)),
         _ => Ok(()),
     }
 }

@@ -118,21 +118,21 @@ enum Command {
     },
 }
 
-/// The exit code if another start can only do harm; systemd then starts the node no more.
-pub(crate) const NO_OTHER_START: u8 = 3;
+/// The exit code for failures after which a restart could only do harm. systemd then does not restart the node.
+pub(crate) const EXIT_DO_NOT_RESTART: u8 = 3;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     match execute(Cli::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if let Some(code) = failure.downcast_ref::<ServiceError>().and_then(ServiceError::told) {
+            if let Some(code) = failure.downcast_ref::<ServiceError>().and_then(ServiceError::exit_code) {
                 return code;
             }
             eprintln!("error: {failure}");
-            let last = failure.downcast_ref::<RunError>().is_some_and(RunError::is_final);
-            if last {
-                ExitCode::from(NO_OTHER_START)
+            let is_final = failure.downcast_ref::<RunError>().is_some_and(RunError::is_final);
+            if is_final {
+                ExitCode::from(EXIT_DO_NOT_RESTART)
             } else {
                 ExitCode::FAILURE
             }
@@ -140,8 +140,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// How long tasks and the store may take to end after the node has stopped.
-const ENDS_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long tasks and the store may take to shut down after the node has stopped.
+const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
     match command {
@@ -153,37 +153,37 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             } else {
                 crate::lockdown::production().map_err(crate::run::RunError::from)?;
             }
-            end_with_stdin();
+            stop_when_stdin_closes();
             let stop = Stop::listen()?;
             let runtime = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(config.threads)
                 .enable_all()
                 .build()
                 .map_err(crate::run::RunError::Runtime)?;
-            let ended = runtime.block_on(crate::run::run(config, stop.clone()));
+            let result = runtime.block_on(crate::run::run(config, stop.clone()));
             // A call to a stalled token may take half a minute, and nothing depends on it any more.
-            runtime.shutdown_timeout(ENDS_WITHIN);
-            if !symbolon_store::all_closed(ENDS_WITHIN) {
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+            if !symbolon_store::all_closed(SHUTDOWN_TIMEOUT) {
                 tracing::warn!("the store is still being closed; it recovers at the next start");
             }
-            if matches!(ended, Err(RunError::TokenBack)) {
-                if stop.is_ordered() {
+            if matches!(result, Err(RunError::TokenRecovered)) {
+                if stop.is_requested() {
                     return Ok(());
                 }
-                tracing::warn!("the token answers again: this node starts anew");
+                tracing::warn!("the token answers again: this node restarts");
                 // Returns only if it fails.
-                return Err(crate::token_probe::again("run")?.exec().into());
+                return Err(crate::token_probe::rerun_as("run")?.exec().into());
             }
-            ended?;
+            result?;
         }
         Command::CheckToken { config } => {
             let config = Config::read(&config)?;
             if !config.development {
-                crate::lockdown::without_traces().map_err(RunError::from)?;
+                crate::lockdown::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
             let rosters = crate::rosters::of_member(&config)?;
-            let token = crate::run::own_token(&config, rosters.newest())?;
-            crate::token_probe::steady(&config, rosters.newest(), &token)?;
+            let token = crate::run::open_own_token(&config, rosters.newest())?;
+            crate::token_probe::check_stable(&config, rosters.newest(), &token)?;
         }
         Command::FetchKeys {
             url,
@@ -191,27 +191,27 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             development,
         } => crate::platforms::fetch(&url, inner, development)?,
         Command::CheckConfig { config } => {
-            tell(&Config::in_force(&config)?)?;
+            print_stdout(&Config::effective_settings(&config)?)?;
             let config = Config::read(&config)?;
             let rosters = match crate::rosters::known(&config) {
                 // The roster may not be there yet, which is a warning below.
                 Err(RunError::RosterFile { .. } | RunError::NoGenesis) => None,
                 known => known?,
             };
-            let elsewhere = rosters.and_then(|rosters| crate::run::looked_for_elsewhere(&config, rosters.newest()));
+            let elsewhere = rosters.and_then(|rosters| crate::run::address_mismatch_warning(&config, rosters.newest()));
             for warning in config.missing().into_iter().chain(elsewhere) {
                 eprintln!("warning: {warning}");
             }
         }
         Command::Setup(setup) => std::io::stdout().write_all(&crate::setup::setup(&setup)?)?,
         Command::Prepare { config, out, new_token } => {
-            let entry = prepared(&config, new_token)?;
+            let entry = prepare_entry(&config, new_token)?;
             if out == Path::new("-") {
                 std::io::stdout().write_all(&entry)?;
                 return Ok(());
             }
             std::fs::write(&out, entry).map_err(|reason| format!("{}: {reason}", out.display()))?;
-            tell(&format!(
+            print_stdout(&format!(
                 "wrote {0}; pass it to: symbolon init --node {0}, or in place of a lost node: symbolon node replace NODE {0}\n",
                 out.display()
             ))?;
@@ -231,17 +231,17 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
                 return Ok(service::hand_over((&config, &path), "drill", &from)?);
             }
             if !config.development {
-                crate::lockdown::without_traces().map_err(RunError::from)?;
+                crate::lockdown::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
             let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
-            tell(&runtime.block_on(crate::drill::drill(config, &from))?)?;
+            print_stdout(&runtime.block_on(crate::drill::drill(config, &from))?)?;
         }
     }
     Ok(())
 }
 
-/// A node that another program, such as `symbolon dev`, has started for itself stops when that program ends.
-fn end_with_stdin() {
+/// Stops the node when standard input closes, if a parent program such as `symbolon dev` asked for that.
+fn stop_when_stdin_closes() {
     if std::env::var_os("SYMBOLON_ENDS_WITH_STDIN").is_none() {
         return;
     }
@@ -252,8 +252,9 @@ fn end_with_stdin() {
     });
 }
 
-/// The node's public entry. The keys are made as the service's user, which has to read them.
-fn prepared(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+/// Generates the node's keys and returns its public entry. The keys are generated as the service's user, which has to
+/// read them.
+fn prepare_entry(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
     if !service::is_needed(&config) {
         return Ok(crate::genesis::prepare(&config, new_token)?.into());
@@ -290,25 +291,25 @@ fn sign_genesis(path: &Path, roster: &Path) -> Result<(), Box<dyn std::error::Er
         true => std::io::stdout().write_all(&signed).map_err(failed)?,
         false => std::fs::write(roster, &signed).map_err(failed)?,
     }
-    let told = match crate::genesis::address(signed) {
+    let suffix = match crate::genesis::address(signed) {
         Some(address) => format!("; all have signed, and clients reach the cluster at {address}"),
         None => String::new(),
     };
     match piped {
-        // The process that ran as the service has said so already.
+        // The process that ran as the service has already printed this.
         _ if as_service => {}
-        true => eprintln!("node {} signed{told}", config.node),
-        false => tell(&format!("node {} signed {}{told}\n", config.node, roster.display()))?,
+        true => eprintln!("node {} signed{suffix}", config.node),
+        false => print_stdout(&format!("node {} signed {}{suffix}\n", config.node, roster.display()))?,
     }
     Ok(())
 }
 
-/// Writes to stdout. A closed pipe is no failure: its reader has seen enough.
-fn tell(text: &str) -> std::io::Result<()> {
+/// Writes to stdout. A closed pipe is not an error, because its reader has seen enough.
+fn print_stdout(text: &str) -> std::io::Result<()> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        done => done,
+        result => result,
     }
 }
 
@@ -321,14 +322,14 @@ fn start_logs(config: &Config) {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     // openraft logs every election attempt, which would drown the messages that operators need.
-    let below = if level == LevelFilter::INFO {
+    let raft_level = if level == LevelFilter::INFO {
         LevelFilter::WARN
     } else {
         level
     };
     let filter = Targets::new()
         .with_default(level)
-        .with_target("openraft", below)
+        .with_target("openraft", raft_level)
         // It reports slow answers from another continent as missing, ten times a second.
         .with_target("openraft::core::heartbeat", LevelFilter::ERROR);
     let logs = tracing_subscriber::fmt()

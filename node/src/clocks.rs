@@ -1,16 +1,17 @@
-//! The node's clocks: wall time for people and ticks; the boot-time clock, which counts through suspend, for deadlines.
+//! The node's clocks: wall time for display and for ticks, and the boot-time clock, which counts through suspend, for
+//! deadlines.
 
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 use symbolon_node_core::Host;
 
-/// Milliseconds since 1970.
+/// Returns the wall time, in milliseconds since 1970.
 pub(crate) fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds since the machine booted, suspend included.
+/// Returns the milliseconds since the machine booted, including time in suspend.
 pub(crate) fn boot_ms() -> u64 {
     let Ok(time) = clock_gettime(ClockId::CLOCK_BOOTTIME) else {
         return u64::MAX;
@@ -20,7 +21,7 @@ pub(crate) fn boot_ms() -> u64 {
     seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)
 }
 
-/// This machine, as its member sees it.
+/// The [`Host`] that gives a member this machine's real clocks and randomness.
 pub(crate) struct Machine;
 
 impl Host for Machine {

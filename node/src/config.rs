@@ -1,5 +1,5 @@
-//! The node's configuration: one TOML file, every setting checked before anything starts. `node/deploy/node.toml` is the
-//! reference.
+//! The node's configuration, which is one TOML file. Every setting is checked before anything starts.
+//! `node/deploy/node.toml` is the reference.
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -9,50 +9,50 @@ use std::time::Duration;
 use symbolon_consensus::limits::MARK_ENTRIES_MAX;
 use symbolon_node_core::AuditMode;
 
-/// Largest configuration file, bytes.
+/// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Why a configuration is refused. Each message says where the error is and what to write instead.
+/// The reason why a configuration is rejected. Each message says where the error is and what to write instead.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file cannot be read.
     #[error("{}: {reason}", path.display())]
     Unreadable {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
-    /// Larger than any configuration.
+    /// The file is too large to be a configuration.
     #[error("{} has more than {FILE_BYTES_MAX} bytes", path.display())]
     TooLarge {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
     },
-    /// Not TOML, an unknown or missing setting, or one of the wrong type. The message shows the line.
+    /// The file is not TOML, or a setting is unknown, missing or of the wrong type. The message shows the line.
     #[error("{}: {reason}", path.display())]
     Syntax {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
-        /// With line and column.
+        /// The parser's error, with line and column.
         reason: Box<toml::de::Error>,
     },
-    /// It cannot be printed as TOML: a path is not valid UTF-8.
+    /// The configuration cannot be printed as TOML, because a path is not valid UTF-8.
     #[error("{}: {reason}", path.display())]
     Unwritable {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
-        /// Why.
+        /// The serializer's error.
         reason: Box<toml::ser::Error>,
     },
     /// A setting with an invalid value, or one that conflicts with another setting.
     #[error("{}: {setting}: {what}", path.display())]
     Setting {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
         /// The setting's name.
         setting: &'static str,
-        /// What is wrong, and what to write.
+        /// A description of the problem and of the valid values.
         what: &'static str,
     },
 }
@@ -63,50 +63,51 @@ pub(crate) enum ConfigError {
 pub(crate) struct Config {
     /// This node's index in the roster, from 1.
     pub(crate) node: u16,
-    /// Its data: the database and the wrapped keys. Nothing else may be kept there.
+    /// The data directory, which holds the database and the wrapped keys. Nothing else may be stored there.
     pub(crate) data: PathBuf,
-    /// Where it listens (UDP).
+    /// The UDP address on which the node listens.
     pub(crate) listen: SocketAddr,
-    /// Its address in the roster, where others reach it.
+    /// The node's address in the roster, at which others reach it.
     pub(crate) address: Option<String>,
-    /// Its region; no region may hold t nodes.
+    /// The node's region. No region may hold t nodes.
     pub(crate) region: String,
-    /// The signed genesis roster; unset only until the cluster is created.
+    /// The path of the signed genesis roster. It is unset only until the cluster is created.
     pub(crate) genesis: Option<PathBuf>,
-    /// The cluster's address. In place of `genesis`, on a node that a running cluster takes in; beside it, for nodes that have moved.
+    /// The cluster's address. It replaces `genesis` on a node that joins a running cluster. Together with `genesis`, it
+    /// helps to find nodes that have moved.
     pub(crate) cluster: Option<String>,
-    /// When a release may be sent.
+    /// The audit mode, which decides when a release may be sent.
     #[serde(default)]
     pub(crate) audit: AuditMode,
-    /// Where old audit entries go; without it all stay in the database.
+    /// The archive for old audit entries. Without it, all entries stay in the database.
     pub(crate) archive: Option<ArchiveConfig>,
-    /// What opens its keys after a start.
+    /// The method that unseals the node's keys after a start.
     #[serde(default)]
     pub(crate) unseal: Unseal,
-    /// The longest round trip between two nodes, ms; elections take longer if it is longer.
+    /// The longest round trip between two nodes, in milliseconds. A higher value makes elections take longer.
     #[serde(default = "default_round_trip_ms")]
     pub(crate) round_trip_ms: u64,
-    /// Its root of trust.
+    /// The HSM token that is the node's root of trust.
     pub(crate) token: TokenConfig,
-    /// Health and metrics.
+    /// The HTTP listener for health checks and metrics.
     pub(crate) http: Option<HttpConfig>,
-    /// Logs.
+    /// The log format and level.
     #[serde(default)]
     pub(crate) log: LogConfig,
-    /// Runtime threads.
+    /// The number of runtime worker threads.
     #[serde(default = "default_threads")]
     pub(crate) threads: usize,
-    /// Entries between two snapshots.
+    /// The number of log entries between two snapshots.
     #[serde(default = "default_snapshot_entries")]
     pub(crate) snapshot_entries: u64,
     /// MiB of log entries between two snapshots, if that comes first. About as much of the log is kept behind a
     /// snapshot.
     #[serde(default = "default_snapshot_mib")]
     pub(crate) snapshot_mib: u64,
-    /// Free space on the data's disk below which the node takes no writes, MiB.
+    /// The free space on the data disk below which the node accepts no writes, in MiB.
     #[serde(default = "default_reserve_mib")]
     pub(crate) reserve_mib: u64,
-    /// A development node: software token allowed, core dumps allowed, memory not locked.
+    /// Whether this is a development node, which allows a software token and core dumps, and does not lock its memory.
     #[serde(default)]
     pub(crate) development: bool,
 }
@@ -135,36 +136,36 @@ fn default_snapshot_mib() -> u64 {
     256
 }
 
-/// What opens a node's keys after a start.
+/// The method that unseals a node's keys after a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Unseal {
-    /// Its token alone.
+    /// The HSM token alone unseals the node.
     #[default]
     Token,
-    /// Its token and a quorum of operators.
+    /// Unsealing needs the HSM token and a quorum of operators.
     Quorum,
 }
 
-/// Where old audit entries go.
+/// The settings of the archive for old audit entries.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ArchiveConfig {
-    /// The folder; its files may be moved away, and back.
+    /// The archive's directory. Its files may be moved away and back.
     pub(crate) folder: PathBuf,
     /// How long entries stay in the database.
-    pub(crate) keep: Keep,
+    pub(crate) keep: Retention,
 }
 
-/// A time in whole seconds, minutes, hours or days: `90d`.
+/// A retention period in whole seconds, minutes, hours or days, such as `90d`.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Keep {
+pub(crate) struct Retention {
     text: String,
     time: Duration,
 }
 
-impl TryFrom<String> for Keep {
+impl TryFrom<String> for Retention {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -183,68 +184,68 @@ impl TryFrom<String> for Keep {
                 time: Duration::from_secs(u64::from(count) * seconds),
                 text,
             }),
-            None => Err("a time is a number with s, m, h or d, as 90d"),
+            None => Err("a duration is a number followed by s, m, h or d, such as 90d"),
         }
     }
 }
 
-impl From<Keep> for String {
-    fn from(keep: Keep) -> Self {
+impl From<Retention> for String {
+    fn from(keep: Retention) -> Self {
         keep.text
     }
 }
 
-impl Keep {
+impl Retention {
     pub(crate) fn time(&self) -> Duration {
         self.time
     }
 }
 
-/// The root of trust.
+/// The settings of the HSM token that is the node's root of trust.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, tag = "kind", rename_all = "lowercase")]
 pub(crate) enum TokenConfig {
     /// A PKCS#11 token.
     Pkcs11 {
-        /// The module.
+        /// The path of the PKCS#11 module.
         module: PathBuf,
         /// The token's label.
         #[serde(default)]
         label: Option<String>,
-        /// Its serial number, where several tokens have one label.
+        /// The token's serial number, for when several tokens have the same label.
         #[serde(default)]
         serial: Option<String>,
         /// A file that holds the PIN; keep it on other media than `data`.
         pin_file: Option<PathBuf>,
         /// The name of a systemd credential that holds the PIN.
         pin_credential: Option<String>,
-        /// The node seals itself once the token has been silent for this long, ms.
+        /// How long the token may be unresponsive before the node seals itself, in milliseconds.
         #[serde(default = "default_patience_ms")]
         patience_ms: u64,
     },
     /// Key files, for development.
     Software {
-        /// The folder.
+        /// The directory that holds the key files.
         folder: PathBuf,
     },
 }
 
-/// Health and metrics.
+/// The settings of the HTTP listener for health checks and metrics.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct HttpConfig {
-    /// Where it listens (TCP). Nothing secret is served.
+    /// The TCP address to listen on. Nothing secret is served.
     pub(crate) listen: SocketAddr,
 }
 
-/// Logs, always to standard error.
+/// The log settings. Logs always go to standard error.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LogConfig {
-    /// `text` or `json`.
+    /// The log format: `text` or `json`.
     #[serde(default)]
     pub(crate) format: LogFormat,
-    /// `error`, `warn`, `info`, `debug` or `trace`.
+    /// The log level: `error`, `warn`, `info`, `debug` or `trace`.
     #[serde(default = "default_level")]
     pub(crate) level: LogLevel,
 }
@@ -262,18 +263,18 @@ fn default_level() -> LogLevel {
     LogLevel::Info
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// How much is logged.
+/// The verbosity of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogLevel {
@@ -285,7 +286,7 @@ pub(crate) enum LogLevel {
 }
 
 impl TokenConfig {
-    /// How long the token may be silent.
+    /// Returns how long the token may be unresponsive before the node seals itself.
     pub(crate) fn patience(&self) -> Duration {
         Duration::from_millis(match self {
             Self::Pkcs11 { patience_ms, .. } => *patience_ms,
@@ -295,48 +296,48 @@ impl TokenConfig {
 }
 
 impl Config {
-    /// [`Config::snapshot_mib`] in bytes.
+    /// Returns [`Config::snapshot_mib`] in bytes.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_mib << 20
     }
 
-    /// Reads and checks a file. Relative paths are taken from the file's folder.
+    /// Reads and checks a file. Relative paths are resolved from the file's directory.
     pub(crate) fn read(path: &Path) -> Result<Self, ConfigError> {
         Self::read_with_text(path).map(|(config, _)| config)
     }
 
-    /// Reads and checks a file; returns all settings in force as TOML, with defaults marked.
-    pub(crate) fn in_force(path: &Path) -> Result<String, ConfigError> {
-        Self::in_force_of(path, &Self::read_with_text(path)?.1)
+    /// Reads and checks a file, and returns all effective settings as TOML, with defaults marked.
+    pub(crate) fn effective_settings(path: &Path) -> Result<String, ConfigError> {
+        Self::effective_settings_of(path, &Self::read_with_text(path)?.1)
     }
 
-    /// The same for `text`, as if the file `path` contained it.
-    pub(crate) fn in_force_of(path: &Path, text: &str) -> Result<String, ConfigError> {
+    /// Returns the effective settings of `text` as TOML, as if the file `path` contained it.
+    pub(crate) fn effective_settings_of(path: &Path, text: &str) -> Result<String, ConfigError> {
         let config = Self::parse(path, text)?;
         let syntax = |reason| ConfigError::Syntax {
             path: path.to_owned(),
             reason: Box::new(reason),
         };
-        let given: toml::Table = toml::from_str(text).map_err(syntax)?;
-        config.described(&given).map_err(|reason| ConfigError::Unwritable {
+        let explicit: toml::Table = toml::from_str(text).map_err(syntax)?;
+        config.to_annotated_toml(&explicit).map_err(|reason| ConfigError::Unwritable {
             path: path.to_owned(),
             reason: Box::new(reason),
         })
     }
 
-    fn described(&self, given: &toml::Table) -> Result<String, toml::ser::Error> {
+    fn to_annotated_toml(&self, explicit: &toml::Table) -> Result<String, toml::ser::Error> {
         let mut table = toml::Table::try_from(self)?;
-        table.entry("address").or_insert_with(|| self.advertised().into());
+        table.entry("address").or_insert_with(|| self.advertised_address().into());
         let nothing = toml::Table::new();
         let (mut plain, mut nested) = (String::new(), String::new());
         for (name, value) in &table {
             let toml::Value::Table(inner) = value else {
-                plain.push_str(&line(name, value, given));
+                plain.push_str(&line(name, value, explicit));
                 continue;
             };
             nested.push_str(&format!("\n[{name}]\n"));
-            let given = given.get(name).and_then(toml::Value::as_table).unwrap_or(&nothing);
-            nested.extend(inner.iter().map(|(name, value)| line(name, value, given)));
+            let explicit = explicit.get(name).and_then(toml::Value::as_table).unwrap_or(&nothing);
+            nested.extend(inner.iter().map(|(name, value)| line(name, value, explicit)));
         }
         Ok(plain + &nested)
     }
@@ -351,13 +352,13 @@ impl Config {
         }
         let bytes = std::fs::read(path).map_err(unreadable)?;
         let text = String::from_utf8(bytes)
-            .map_err(|_| unreadable(std::io::Error::other("it is no UTF-8 text; save it as UTF-8")))?;
+            .map_err(|_| unreadable(std::io::Error::other("it is not UTF-8 text; save it as UTF-8")))?;
         // Windows editors begin a file with a byte order mark.
         let text = text.trim_start_matches('\u{feff}').to_owned();
         Ok((Self::parse(path, &text)?, text))
     }
 
-    /// Checks the text of the file `path`.
+    /// Parses and checks the text of the file `path`.
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let mut config: Self = toml::from_str(text).map_err(|reason| ConfigError::Syntax {
             path: path.to_owned(),
@@ -387,29 +388,30 @@ impl Config {
         }
     }
 
-    /// Problems that a start on this machine would meet: missing files, and a PIN that others may read.
+    /// Returns warnings about problems that a start on this machine would meet: missing files, and a PIN that others
+    /// may read.
     pub(crate) fn missing(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let mut look = |setting: &str, path: &Path| match std::fs::metadata(path) {
-            Ok(found) => Some(found),
+        let mut check_exists = |setting: &str, path: &Path| match std::fs::metadata(path) {
+            Ok(metadata) => Some(metadata),
             Err(reason) => {
                 warnings.push(format!("{setting} = {}: {reason}", path.display()));
                 None
             }
         };
         if let Some(genesis) = &self.genesis {
-            look("genesis", genesis);
+            check_exists("genesis", genesis);
         }
         match &self.token {
             TokenConfig::Pkcs11 { module, pin_file, .. } => {
-                look("token.module", module);
+                check_exists("token.module", module);
                 let pin = pin_file
                     .as_ref()
-                    .and_then(|file| Some((file, look("token.pin_file", file)?)));
-                if let Some((file, found)) = pin
-                    && found.mode() & 0o077 != 0
+                    .and_then(|file| Some((file, check_exists("token.pin_file", file)?)));
+                if let Some((file, pin_metadata)) = pin
+                    && pin_metadata.mode() & 0o077 != 0
                 {
-                    let mode = found.mode() & 0o777;
+                    let mode = pin_metadata.mode() & 0o777;
                     warnings.push(format!(
                         "token.pin_file = {}: others may read it (mode {mode:o}); chmod 600",
                         file.display()
@@ -417,7 +419,7 @@ impl Config {
                 }
             }
             TokenConfig::Software { folder } => {
-                look("token.folder", folder);
+                check_exists("token.folder", folder);
             }
         }
         warnings
@@ -435,7 +437,7 @@ impl Config {
             return Some(("address", "where others reach this node: HOST:PORT"));
         }
         if self.region.is_empty() || self.region.len() > symbolon_wire::limits::TEXT_BYTES_MAX {
-            return Some(("region", "name where this node stands, in 1 to 256 bytes"));
+            return Some(("region", "set this node's region, in 1 to 256 bytes"));
         }
         if let Some(Err(_)) = self.cluster.as_deref().map(symbolon_client::Endpoint::parse) {
             return Some((
@@ -505,21 +507,21 @@ impl Config {
                 pin_file: Some(pin), ..
             } if pin.starts_with(&self.data) => Some((
                 "token.pin_file",
-                "the PIN must not lie beside the data that it protects",
+                "the PIN must not be stored with the data that it protects",
             )),
             _ => None,
         }
     }
 
-    /// Where others reach this node.
-    pub(crate) fn advertised(&self) -> String {
+    /// Returns the address at which others reach this node.
+    pub(crate) fn advertised_address(&self) -> String {
         self.address.clone().unwrap_or_else(|| self.listen.to_string())
     }
 }
 
-/// `name = value`, marked as a default if the file does not set it.
-fn line(name: &str, value: &toml::Value, given: &toml::Table) -> String {
-    let mark = if given.contains_key(name) { "" } else { "   # default" };
+/// Formats `name = value`, marked as a default if the file does not set it.
+fn line(name: &str, value: &toml::Value, explicit: &toml::Table) -> String {
+    let mark = if explicit.contains_key(name) { "" } else { "   # default" };
     format!("{name} = {value}{mark}\n")
 }
 
@@ -532,11 +534,11 @@ mod tests {
     fn what_is_in_force_is_shown_as_a_file_with_its_defaults_marked() {
         let text = "node = 1\ndata = \"/data\"\nlisten = \"127.0.0.1:7601\"\nregion = \"north\"\naudit = \"durable\"\n\
                     development = true\n[token]\nkind = \"software\"\nfolder = \"/keys\"\n";
-        let described = |text: &str| {
+        let to_annotated_toml = |text: &str| {
             let config: Config = toml::from_str(text).unwrap();
-            config.described(&toml::from_str(text).unwrap()).unwrap()
+            config.to_annotated_toml(&toml::from_str(text).unwrap()).unwrap()
         };
-        let shown = described(text);
+        let shown = to_annotated_toml(text);
         for expected in [
             "data = \"/data\"\n",
             "address = \"127.0.0.1:7601\"   # default\n",
@@ -547,9 +549,9 @@ mod tests {
         ] {
             assert!(shown.contains(expected), "{expected} is not in\n{shown}");
         }
-        let again = described(&shown);
+        let reparsed = to_annotated_toml(&shown);
         assert_eq!(
-            again,
+            reparsed,
             shown.replace("   # default", ""),
             "what is shown is a file itself"
         );
@@ -568,11 +570,11 @@ mod tests {
             pin.display()
         );
         let config: Config = toml::from_str(&text).unwrap();
-        let told = config.missing();
-        for (warning, about) in told.iter().zip(["/nowhere/g", "/nowhere/m", "mode 644"]) {
-            assert!(warning.contains(about), "{told:?}");
+        let warnings = config.missing();
+        for (warning, about) in warnings.iter().zip(["/nowhere/g", "/nowhere/m", "mode 644"]) {
+            assert!(warning.contains(about), "{warnings:?}");
         }
-        assert_eq!(told.len(), 3);
+        assert_eq!(warnings.len(), 3);
     }
 
     #[test]
@@ -589,7 +591,7 @@ mod tests {
                 .collect();
             regions.sort_unstable();
             let threshold = nodes / 2 + 1;
-            let most = regions.chunk_by(|one, other| one == other).map(<[_]>::len).max();
+            let most = regions.chunk_by(|region, other| region == other).map(<[_]>::len).max();
             assert!(
                 most.is_some_and(|most| most < threshold && nodes - most >= threshold),
                 "{regions:?}"
@@ -618,8 +620,8 @@ mod tests {
                 Some(name) => within(unknown[name].as_table_mut().unwrap()),
             };
             // The error for an unknown setting lists all that exist.
-            let told = Config::deserialize(unknown).unwrap_err().message().to_owned();
-            let (_, names) = told.split_once(", expected ").unwrap();
+            let message = Config::deserialize(unknown).unwrap_err().message().to_owned();
+            let (_, names) = message.split_once(", expected ").unwrap();
             let there = match section {
                 None => &reference,
                 Some(name) => reference[name].as_table().unwrap(),
@@ -632,18 +634,18 @@ mod tests {
                 );
                 found += 1;
             }
-            assert!(found > 0, "{told}");
+            assert!(found > 0, "{message}");
         }
     }
 
     #[test]
     fn a_time_is_a_number_with_its_unit() {
         for (text, seconds) in [("1s", 1), ("30m", 1_800), ("12h", 43_200), ("90d", 7_776_000)] {
-            let keep = Keep::try_from(text.to_owned()).unwrap();
+            let keep = Retention::try_from(text.to_owned()).unwrap();
             assert_eq!(keep.time(), Duration::from_secs(seconds), "{text}");
         }
         for text in ["", "d", "90", "0d", "1.5h", "-1d", "90 d", "1w", "99999999999d", "1é"] {
-            assert!(Keep::try_from(text.to_owned()).is_err(), "{text}");
+            assert!(Retention::try_from(text.to_owned()).is_err(), "{text}");
         }
     }
 

@@ -1,5 +1,6 @@
-//! How many connections there may be, and from whom. One connection's memory is bounded by its windows (`server`) and
-//! its part of the budgets (`intake`); with the numbers here, so is that of all connections together.
+//! Limits the number of connections by kind of client. The memory of one connection is bounded by its windows
+//! (`server`) and its share of the budgets (`intake`). With the limits here, the memory of all connections is bounded
+//! too.
 
 use quinn::Connection;
 use std::net::IpAddr;
@@ -8,76 +9,78 @@ use symbolon_http::places::{Admitted, Crowd, SlotOwner};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 
-/// Unfinished handshakes.
+/// The maximum number of unfinished handshakes.
 const HANDSHAKES_MAX: usize = 512;
-/// Connections of keys that nobody has registered.
-const STRANGERS_MAX: usize = 1_024;
-/// Connections of registered keys.
+/// The maximum number of connections with unregistered keys.
+const UNREGISTERED_MAX: usize = 1_024;
+/// The maximum number of connections with registered keys.
 const CLIENTS_MAX: usize = 20_000;
-/// Connections of one registered key: one for each of its running commands.
+/// The maximum number of connections of one registered key, which needs one for each running command.
 const PER_KEY_MAX: usize = 64;
-/// Connections of one other node: it needs one, and more while broken ones have not been noticed.
+/// The maximum number of connections of one other node. It needs only one, but more while broken ones have not been
+/// noticed.
 const PER_NODE_MAX: usize = 8;
-/// All connections that belong neither to a registered key nor to a node: strangers, handshakes, and closed ones, which
-/// are remembered for three probe timeouts (RFC 9000, 10.2). Beyond this, new ones are ignored and their senders try
-/// again.
+/// The maximum number of connections that belong neither to a registered key nor to a node: unregistered clients,
+/// handshakes, and closed connections, which are remembered for three probe timeouts (RFC 9000, 10.2). Beyond this, new
+/// connections are ignored and their senders try again.
 const UNKNOWN_MAX: usize = 4_096;
 
-/// The open connections.
-pub(crate) struct Guests {
+/// The open inbound connections, in a bounded pool for each kind of client.
+pub(crate) struct InboundConnections {
     handshakes: Crowd<oneshot::Sender<()>>,
-    strangers: Crowd<Connection>,
+    unregistered: Crowd<Connection>,
     clients: Crowd<Connection>,
     peers: Crowd<Connection>,
 }
 
-impl Guests {
+impl InboundConnections {
     pub(crate) fn new(nodes: usize) -> Self {
         Self {
             handshakes: Crowd::new(HANDSHAKES_MAX, HANDSHAKES_MAX),
-            strangers: Crowd::new(STRANGERS_MAX, STRANGERS_MAX),
+            unregistered: Crowd::new(UNREGISTERED_MAX, UNREGISTERED_MAX),
             clients: Crowd::new(CLIENTS_MAX, PER_KEY_MAX),
             peers: peers(nodes),
         }
     }
 
-    /// Ends all connections, because other nodes are in force.
-    pub(crate) fn part(&self) {
-        let all = [&self.strangers, &self.clients, &self.peers];
+    /// Closes all connections, because the cluster's nodes have changed.
+    pub(crate) fn close_all(&self) {
+        let all = [&self.unregistered, &self.clients, &self.peers];
         for connection in all.into_iter().flat_map(Crowd::all) {
             connection.close(CLOSED_OTHER_NODES.into(), b"other nodes are in force");
         }
     }
 
-    /// Whether another connection may begin while `open` are open.
+    /// Returns whether another connection may be accepted while `open` are open.
     pub(crate) fn has_room(&self, open: usize) -> bool {
         open < self.clients.taken() + self.peers.taken() + UNKNOWN_MAX
     }
 
-    /// A place for a handshake, and a receiver that completes when another handshake needs the place.
+    /// Takes a slot for a handshake. The receiver completes when another handshake evicts it.
     pub(crate) fn handshake(&self, from: IpAddr) -> (Admitted<oneshot::Sender<()>>, oneshot::Receiver<()>) {
-        let (held, wanted) = oneshot::channel();
+        let (eviction_sender, evicted) = oneshot::channel();
         // Dropping the displaced sender ends its handshake.
-        let (place, _displaced) = self.handshakes.enter(SlotOwner::at(from), held);
-        (place, wanted)
+        let (slot, _displaced) = self.handshakes.enter(SlotOwner::at(from), eviction_sender);
+        (slot, evicted)
     }
 
-    /// One more connection of a key that nobody has registered.
+    /// Takes a slot for a connection with an unregistered key.
     pub(crate) fn stranger(&self, from: IpAddr, connection: &Connection) -> Admitted<Connection> {
-        let entered = self.strangers.enter(SlotOwner::at(from), connection.clone());
-        seated(entered, b"too many connections by keys that nobody has registered")
+        let entered = self.unregistered.enter(SlotOwner::at(from), connection.clone());
+        close_displaced(entered, b"too many connections by keys that nobody has registered")
     }
 
-    /// One more connection of a registered key.
+    /// Takes a slot for a connection with a registered key.
     pub(crate) fn client(&self, key: Hash, connection: &Connection) -> Admitted<Connection> {
         let entered = self.clients.enter(SlotOwner::Key(key), connection.clone());
-        seated(entered, b"too many connections by this key")
+        close_displaced(entered, b"too many connections by this key")
     }
 
-    /// One more connection of another node. The oldest may be one of a boot that is gone.
+    /// Takes a slot for a connection of another node. The oldest connection, which is evicted first, may belong to a
+    /// boot that is gone.
     pub(crate) fn peer(&self, node: u16, connection: &Connection) -> Admitted<Connection> {
         let entered = self.peers.enter(SlotOwner::Node(node), connection.clone());
-        seated(entered, b"too many connections by this node")
+        close_displaced(entered, b"too many connections by this node")
     }
 }
 
@@ -85,11 +88,11 @@ fn peers<T>(nodes: usize) -> Crowd<T> {
     Crowd::new(PER_NODE_MAX * nodes.max(1), PER_NODE_MAX)
 }
 
-fn seated((place, displaced): (Admitted<Connection>, Option<Connection>), why: &[u8]) -> Admitted<Connection> {
+fn close_displaced((slot, displaced): (Admitted<Connection>, Option<Connection>), reason: &[u8]) -> Admitted<Connection> {
     if let Some(displaced) = displaced {
-        displaced.close(4_u32.into(), why);
+        displaced.close(4_u32.into(), reason);
     }
-    place
+    slot
 }
 
 #[cfg(test)]

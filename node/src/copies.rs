@@ -1,5 +1,5 @@
-//! Copies of a running node's database. A process of the node's user or of root requests one through a socket without a
-//! file; the copy is deleted when that process closes the connection.
+//! Makes copies of a running node's database for backups. A process of the node's user or of root requests a copy
+//! through an abstract Unix socket. The copy is deleted when that process closes the connection.
 
 use std::io::{self, Read};
 use std::os::linux::net::SocketAddrExt;
@@ -12,12 +12,13 @@ use symbolon_node_core::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-/// Where a copy is while a process reads it. A node that starts removes what an earlier process left.
-const COPY: &str = "copy";
-/// Pause after a failed accept, which means that the process has no file descriptor left.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The directory that holds a copy while a process reads it. At startup, a node removes what an earlier process left
+/// there.
+const COPY_DIR: &str = "copy";
+/// The pause after a failed accept, which means that the process has no file descriptor left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The socket's address, one for each node's folder.
+/// Returns the socket's address, which is unique to the data directory.
 fn address(data: &Path) -> io::Result<SocketAddr> {
     let folder = sha256(data.canonicalize()?.as_os_str().as_encoded_bytes());
     SocketAddr::from_abstract_name(format!("symbolon/copies/{}", hex::encode(folder)))
@@ -32,7 +33,7 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
     });
     let listener = match listening {
         Ok(listener) => listener,
-        Err(reason) => return tracing::warn!(%reason, "no copies are made while this node runs"),
+        Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
     let own = nix::unistd::geteuid().as_raw();
     loop {
@@ -40,28 +41,28 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
             Ok((stream, _)) => stream,
             Err(reason) => {
                 tracing::warn!(%reason, "a request for a copy was not accepted");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        if !stream.peer_cred().is_ok_and(|asking| [0, own].contains(&asking.uid())) {
+        if !stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid())) {
             continue;
         }
-        if let Err(reason) = hand_out(&member, &data, stream).await {
-            tracing::warn!(%reason, "a copy of the database");
+        if let Err(reason) = serve_copy(&member, &data, stream).await {
+            tracing::warn!(%reason, "serving a copy of the database failed");
         }
     }
 }
 
-async fn hand_out(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
-    let (store, copy) = (Arc::clone(&member.store), data.join(COPY));
+async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
+    let (store, copy) = (Arc::clone(&member.store), data.join(COPY_DIR));
     let made = tokio::task::spawn_blocking(move || store.copy(&copy)).await;
-    let told = match made.map_err(io::Error::other)? {
+    let reply = match made.map_err(io::Error::other)? {
         Ok(()) => "made".to_owned(),
         Err(fault) => fault.to_string(),
     };
     let read = async {
-        stream.write_all(told.as_bytes()).await?;
+        stream.write_all(reply.as_bytes()).await?;
         stream.shutdown().await?;
         // Waits until the reader closes the connection.
         stream.read_to_end(&mut Vec::new()).await
@@ -73,10 +74,10 @@ async fn hand_out(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> 
 
 /// Removes the copy, if there is one.
 fn remove(data: &Path) -> io::Result<()> {
-    std::fs::remove_dir_all(data.join(COPY)).or_else(absent)
+    std::fs::remove_dir_all(data.join(COPY_DIR)).or_else(ignore_not_found)
 }
 
-fn absent(error: io::Error) -> io::Result<()> {
+fn ignore_not_found(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotFound {
         Ok(())
     } else {
@@ -84,28 +85,28 @@ fn absent(error: io::Error) -> io::Result<()> {
     }
 }
 
-/// A copy that a running node made; it is deleted when this is dropped.
-pub(crate) struct Copy {
-    /// The store.
+/// A copy of the database that a running node made. It is deleted when this value is dropped.
+pub(crate) struct DatabaseCopy {
+    /// The directory of the copied store.
     pub(crate) store: PathBuf,
-    _asked: std::os::unix::net::UnixStream,
+    _connection: std::os::unix::net::UnixStream,
 }
 
-/// Asks the node that runs on `data` for a copy of its store; `None` if no node runs there.
-pub(crate) fn ask(data: &Path) -> io::Result<Option<Copy>> {
-    let mut asked = match std::os::unix::net::UnixStream::connect_addr(&address(data)?) {
-        Ok(asked) => asked,
+/// Requests a copy of the store from the node that runs on `data`. Returns `None` if no node runs there.
+pub(crate) fn ask(data: &Path) -> io::Result<Option<DatabaseCopy>> {
+    let mut connection = match std::os::unix::net::UnixStream::connect_addr(&address(data)?) {
+        Ok(connection) => connection,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut told = String::new();
-    asked.read_to_string(&mut told)?;
-    match told.as_str() {
-        "made" => Ok(Some(Copy {
-            store: data.join(COPY),
-            _asked: asked,
+    let mut reply = String::new();
+    connection.read_to_string(&mut reply)?;
+    match reply.as_str() {
+        "made" => Ok(Some(DatabaseCopy {
+            store: data.join(COPY_DIR),
+            _connection: connection,
         })),
         "" => Err(io::Error::other("run it as the user of the node")),
-        told => Err(io::Error::other(format!("the node makes no copy: {told}"))),
+        reply => Err(io::Error::other(format!("the node could not copy its database: {reply}"))),
     }
 }

@@ -2,7 +2,7 @@
 //! token, and reads every fragment and audit entry in it. The node may run meanwhile, and the drill leaves nothing
 //! behind.
 
-use crate::backup::{self, OfflineError};
+use crate::backup::{self, BackupCommandError};
 use crate::config::Config;
 use crate::rosters;
 use crate::run::{self, RunError};
@@ -17,32 +17,32 @@ use symbolon_state::{Clock, query};
 use symbolon_store::Store;
 use symbolon_wire::rosters::Rosters;
 
-/// Where the backup is restored, in the node's folder.
-const SCRATCH: &str = "drill";
-/// Versions read in one go.
-const PAGE: usize = 256;
+/// The name of the temporary directory into which the backup is restored, inside the data directory.
+const SCRATCH_DIR: &str = "drill";
+/// The number of secret versions that are read at a time.
+const PAGE_SIZE: usize = 256;
 
-/// Why a backup would not bring the node back, or could not be tested.
+/// The reason why a backup would not restore the node, or could not be tested.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DrillError {
-    /// It cannot be restored.
+    /// The backup cannot be restored.
     #[error(transparent)]
-    Restore(#[from] OfflineError),
-    /// It does not open.
+    Restore(#[from] BackupCommandError),
+    /// The restored data cannot be opened.
     #[error("the backup does not open: {0}")]
     Open(#[from] RunError),
-    /// Its keys open only together with operators.
+    /// The backup's keys can be unsealed only with the operators.
     #[error(
         "each block of the backup is whole, but its keys open only together with the operators, who unseal a node that \
          runs; so no fragment was tried"
     )]
     Sealed,
-    /// Fragments in the backup that do not open.
+    /// Some fragments in the backup cannot be decrypted.
     #[error("{count} of {of} fragments in the backup do not open; make a new one")]
     Fragments {
-        /// How many.
+        /// The number of fragments that cannot be decrypted.
         count: u64,
-        /// Of how many.
+        /// The total number of fragments.
         of: u64,
     },
 }
@@ -61,16 +61,16 @@ impl From<symbolon_state::Fault> for DrillError {
 
 /// Tests the backup `from`, and describes what is in it.
 pub(crate) async fn drill(mut config: Config, from: &Path) -> Result<String, DrillError> {
-    config.data = backup::working_folder(&config.data, SCRATCH)?;
-    let found = open(&config, from).await;
+    config.data = backup::working_directory(&config.data, SCRATCH_DIR)?;
+    let report = open(&config, from).await;
     backup::clear(&config.data)?;
-    found
+    report
 }
 
 async fn open(config: &Config, from: &Path) -> Result<String, DrillError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     backup::fetch(config, from)?;
-    let restored = begun.elapsed();
+    let restored = started.elapsed();
     let known = rosters::of_member(config)?;
     let unsealing = run::unsealing(config, known.newest())?;
     let state_key = unsealing.state_key().ok_or(DrillError::Sealed)?;
@@ -100,14 +100,14 @@ async fn open(config: &Config, from: &Path) -> Result<String, DrillError> {
         size = audit.size(),
         root = hex::encode(root),
         restored = restored.as_secs_f64(),
-        all = begun.elapsed().as_secs_f64(),
+        all = started.elapsed().as_secs_f64(),
     ))
 }
 
 #[derive(Default)]
 struct Fragments {
     opened: u64,
-    /// Versions without a fragment.
+    /// The number of versions for which this node has no fragment.
     missing: u64,
 }
 
@@ -116,9 +116,9 @@ fn fragments(store: &Store, holder: &Holder) -> Result<Fragments, DrillError> {
     let (reader, local) = (store.reader(), store.local());
     let view = ViewAdapter::new(&reader);
     let now_ms = Clock::read(&view)?.log_time_ms();
-    let (mut found, mut broken, mut after) = (Fragments::default(), 0, None);
+    let (mut counts, mut broken, mut after) = (Fragments::default(), 0, None);
     loop {
-        let page = query::all_versions(&view, after, PAGE)?;
+        let page = query::all_versions(&view, after, PAGE_SIZE)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
         for ((secret, version), state) in page {
@@ -129,19 +129,19 @@ fn fragments(store: &Store, holder: &Holder) -> Result<Fragments, DrillError> {
                 continue;
             };
             match local.get(&own_key(&record))? {
-                None => found.missing += 1,
+                None => counts.missing += 1,
                 Some(at_rest) => match holder.try_open(&record, &at_rest) {
-                    Ok(()) => found.opened += 1,
+                    Ok(()) => counts.opened += 1,
                     Err(NoValidFragment::DoesNotOpen) => broken += 1,
                 },
             }
         }
     }
     match broken {
-        0 => Ok(found),
+        0 => Ok(counts),
         count => Err(DrillError::Fragments {
             count,
-            of: count + found.opened,
+            of: count + counts.opened,
         }),
     }
 }

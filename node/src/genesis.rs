@@ -11,23 +11,23 @@ use symbolon_wire::roster::{Node, Roster, RosterDraft, RosterError};
 use symbolon_wire::statements::roster_signature;
 use symbolon_wire::v1;
 
-/// Why a node does not take part.
+/// An error in preparing a node or in signing the genesis roster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GenesisError {
-    /// Token or configuration.
+    /// The HSM token or the configuration cannot be used.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// The roster is refused before it is signed.
+    /// The roster is invalid, so the node does not sign it.
     #[error("node {node} does not sign this roster: {reason}. All operators sign it first: symbolon init sign FILE")]
     Refused {
-        /// This node.
+        /// This node's index.
         node: u16,
-        /// Why.
+        /// The reason why the roster is invalid.
         reason: RosterError,
     },
 }
 
-/// Makes the node's keys, and its token before them if `new_token` is set; returns its public entry.
+/// Generates the node's keys, and first initializes its token if `new_token` is set. Returns the node's public entry.
 pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, GenesisError> {
     if new_token {
         Token::make(config).map_err(RunError::from)?;
@@ -41,7 +41,7 @@ pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, Genesi
         hex::encode(sha256(&sealing)),
         config.node,
         config.region,
-        config.advertised(),
+        config.advertised_address(),
         hex::encode(identity),
         hex::encode(sealing),
     ))
@@ -57,11 +57,11 @@ pub(crate) fn sign(config: &Config, encoded: Bytes) -> Result<Vec<u8>, GenesisEr
     let draft = RosterDraft::parse(encoded, &AwsLc).map_err(refused)?;
     let token = Token::open(config).map_err(RunError::from)?;
     token.verify().map_err(RunError::from)?;
-    let entry = draft.node(config.node).ok_or(RunError::OtherEntry {
+    let entry = draft.node(config.node).ok_or(RunError::EntryMismatch {
         node: config.node,
         what: "index",
     })?;
-    is_this_node(config, &token, entry)?;
+    check_own_entry(config, &token, entry)?;
     let signature = token
         .root
         .sign(&token.identity, &roster_signature(&draft.hash()))
@@ -74,9 +74,9 @@ pub(crate) fn sign(config: &Config, encoded: Bytes) -> Result<Vec<u8>, GenesisEr
 }
 
 /// Checks that a roster describes this node as it is, before its first start.
-pub(crate) fn is_this_node(config: &Config, token: &Token, entry: &Node) -> Result<(), RunError> {
+pub(crate) fn check_own_entry(config: &Config, token: &Token, entry: &Node) -> Result<(), RunError> {
     let wrong = |what| {
-        Err(RunError::OtherEntry {
+        Err(RunError::EntryMismatch {
             node: config.node,
             what,
         })
@@ -87,7 +87,7 @@ pub(crate) fn is_this_node(config: &Config, token: &Token, entry: &Node) -> Resu
     if entry.region != config.region {
         return wrong("region");
     }
-    if entry.address != config.advertised() {
+    if entry.address != config.advertised_address() {
         return wrong("address");
     }
     if entry.sealing_key.as_ref() != token.sealing_key(&config.data)?.as_slice() {
@@ -96,7 +96,7 @@ pub(crate) fn is_this_node(config: &Config, token: &Token, entry: &Node) -> Resu
     Ok(())
 }
 
-/// Where clients reach the cluster, once all operators and nodes have signed its roster.
+/// Returns the cluster's address, once all operators and nodes have signed its roster.
 pub(crate) fn address(roster: Vec<u8>) -> Option<String> {
     let roster = Roster::genesis(roster.into(), None, &AwsLc).ok()?;
     let hosts: Vec<&str> = roster.nodes.iter().map(|node| node.address.as_str()).collect();

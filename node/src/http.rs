@@ -1,4 +1,4 @@
-//! Health and metrics over plain HTTP: nothing here is secret, and names appear nowhere.
+//! Serves health checks and metrics over plain HTTP. Nothing here is secret, and no names appear.
 
 use crate::clocks;
 use crate::metrics::metrics;
@@ -19,16 +19,17 @@ use symbolon_node_core::{Member, Standing, Tasks, status};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 
-/// Connections at once; each takes a file descriptor and the memory of one request's head.
+/// The maximum number of concurrent connections. Each takes a file descriptor and the memory for one request head.
 const CONNECTIONS_MAX: usize = 64;
-/// How long a connection may last, however many requests it brings: longer than a probe waits for its answer.
-const LIFETIME: Duration = Duration::from_secs(30);
-/// Bytes of a request's head; a longer one is refused. Bodies are not read at all.
+/// How long a connection may last, however many requests it carries. This is longer than a probe waits for its
+/// response.
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+/// The maximum size of a request head. Bodies are not read at all.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// Pause after a failed accept, which means that the process has no file descriptor left.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The pause after a failed accept, which means that the process has no file descriptor left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The routes of a running member.
+/// Returns the routes of a running member.
 pub(crate) fn of_member(member: Arc<Member>) -> Router {
     Router::new()
         .route("/health", get(health))
@@ -37,14 +38,14 @@ pub(crate) fn of_member(member: Arc<Member>) -> Router {
         .with_state(member)
 }
 
-/// The routes of a node that waits for its operators, who unseal it or take it into the cluster. It reports that it is healthy: a restart would not help, and
-/// would lose the operators' parts that it has.
-pub(crate) fn of_waiting(node: u16, state: &'static str, waits: watch::Receiver<Option<String>>) -> Router {
-    let told = move || {
-        let reason = waits.borrow().clone().unwrap_or_default();
+/// Returns the routes of a node that waits for operators to unseal it or to add it to the cluster. The node reports
+/// that it is healthy, because a restart would not help, and would lose the operators' parts that it has.
+pub(crate) fn waiting_routes(node: u16, state: &'static str, wait_reason: watch::Receiver<Option<String>>) -> Router {
+    let body = move || {
+        let reason = wait_reason.borrow().clone().unwrap_or_default();
         serde_json::json!({ "node": node, "state": state, "reason": reason }).to_string()
     };
-    let (health, ready) = (told.clone(), told);
+    let (health, ready) = (body.clone(), body);
     Router::new()
         .route("/health", get(async move || json(StatusCode::OK, health())))
         .route(
@@ -57,46 +58,46 @@ pub(crate) fn of_waiting(node: u16, state: &'static str, waits: watch::Receiver<
         )
 }
 
-/// Serves until the process ends. The newest connection always gets a place, so that a probe is answered even while
+/// Serves until the process exits. The newest connection always gets a slot, so that a probe is answered even while
 /// other clients are slow.
 pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
     let listener = match TcpListener::bind(listen).await {
         Ok(listener) => listener,
         Err(reason) => return tracing::error!(%reason, %listen, "health and metrics are not served"),
     };
-    let visitors = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
-    // They end together with this task.
-    let visits = Tasks::default();
+    let connections = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    // The connection tasks are aborted together with this task.
+    let tasks = Tasks::default();
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let (held, wanted) = oneshot::channel();
+                let (eviction_sender, evicted) = oneshot::channel();
                 // Dropping the displaced sender ends its connection.
-                let (place, _displaced) = visitors.enter(SlotOwner::at(from.ip()), held);
-                visits.spawn(visit(stream, routes.clone(), place, wanted));
+                let (slot, _displaced) = connections.enter(SlotOwner::at(from.ip()), eviction_sender);
+                tasks.spawn(serve_connection_until_evicted(stream, routes.clone(), slot, evicted));
             }
             Err(reason) => {
                 tracing::warn!(%reason, "a connection to the HTTP port was not accepted");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Serves one connection until another needs its place or its time is over.
-async fn visit(
+/// Serves one connection until it is evicted or its lifetime is over.
+async fn serve_connection_until_evicted(
     stream: TcpStream,
     routes: Router,
-    _place: Admitted<oneshot::Sender<()>>,
-    wanted: oneshot::Receiver<()>,
+    _slot: Admitted<oneshot::Sender<()>>,
+    evicted: oneshot::Receiver<()>,
 ) {
     let serving = http1::Builder::new()
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
     tokio::select! {
         // A client that leaves early is no error.
-        _ = tokio::time::timeout(LIFETIME, serving) => {}
-        _ = wanted => {}
+        _ = tokio::time::timeout(CONNECTION_LIFETIME, serving) => {}
+        _ = evicted => {}
     }
 }
 
@@ -120,7 +121,8 @@ fn json(code: StatusCode, body: String) -> impl IntoResponse {
     (code, [(header::CONTENT_TYPE, "application/json")], body)
 }
 
-/// 200 while the process does its work, serving or not; 503 once it is sealed, frozen, failed, superseded or removed.
+/// Responds with 200 while the process works, whether or not it serves, and with 503 once it is sealed, frozen, failed,
+/// superseded or removed.
 async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let alive = member.standing().ended().is_none() && !member.is_removed();
     json(
@@ -133,7 +135,8 @@ async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
     )
 }
 
-/// 200 while requests are answered: the node serves, knows a leader, its log moves, and log time matches its clock.
+/// Responds with 200 while requests are answered: the node serves, knows a leader, its log advances, and log time
+/// matches its clock.
 async fn ready(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let timely = clock_apart(clocks::wall_ms(), member.shown.load().clocks_ms).is_none();
     let serves = member.standing() == Standing::Serving && member.leader().is_some() && member.log_moves() && timely;

@@ -1,4 +1,4 @@
-//! The file of keys that the token wraps: what must be readable before the barrier is open.
+//! The key file, which holds the wrapped keys that must be readable before the barrier is open.
 
 use crate::token::TokenError;
 use bytes::Bytes;
@@ -11,41 +11,42 @@ use symbolon_crypto::unseal::DrawnPoint;
 use symbolon_wire::unseal::Keys;
 use symbolon_wire::v1;
 
-/// A wrapped key, as in the key file.
+/// A 32-byte key after AES key wrap, as the key file stores it.
 pub(crate) type Wrapped = [u8; 40];
 
-/// The key file: what must be readable before the barrier is open. All of it is wrapped, or public.
+/// The contents of the key file, which must be readable before the barrier is open. Everything in it is wrapped or
+/// public.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyFile {
-    /// K_token, under W_0.
+    /// The key K_token, wrapped by the HSM token's wrapping key W_0.
     pub(crate) k_token: Option<Wrapped>,
-    /// The state key, if the token alone opens it.
+    /// The wrapped state key, if the HSM token alone can unwrap it.
     pub(crate) state_key: Option<Wrapped>,
-    /// The sealing seed until it has moved inside the barrier.
+    /// The wrapped sealing seed, until it has moved inside the barrier.
     pub(crate) seed: Option<Wrapped>,
-    /// The state key where opening it takes operators too; ascending generation.
+    /// The copies of the state key that also need operators to unwrap, in ascending order of generation.
     pub(crate) quorums: Vec<Quorum>,
 }
 
-/// Operators' unseal keys, and the state key that they open.
+/// One generation of the operators' unseal keys, and the state key that they unwrap.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Quorum {
-    /// The operators' keys.
+    /// The operators' unseal keys.
     pub(crate) keys: Keys,
-    /// Places of the holders whose shares have worked on this node.
+    /// The indices of the holders whose shares have worked on this node.
     pub(crate) confirmed: Vec<u32>,
-    /// `None` until enough operators have given their parts.
+    /// The wrapped state key, or `None` until enough operators have given their parts.
     pub(crate) state_key: Option<Wrapped>,
-    /// Opens the node until then.
+    /// The provisional wrapping that unseals the node while `state_key` is `None`.
     pub(crate) drawn: Option<Drawn>,
 }
 
-/// A point that this node drew, and the state key that the holders' parts for it open.
+/// A random point that this node chose, and the state key that the holders' parts for that point unwrap.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Drawn {
     /// The point, with its proof.
     pub(crate) point: DrawnPoint,
-    /// The state key.
+    /// The wrapped state key.
     pub(crate) state_key: Wrapped,
 }
 
@@ -91,12 +92,12 @@ fn wrapped(value: &str) -> Option<Wrapped> {
 }
 
 impl KeyFile {
-    /// Its path.
+    /// Returns the path of the key file in a data directory.
     pub(crate) fn path(data: &Path) -> PathBuf {
         data.join("keys")
     }
 
-    /// Reads the file: one `name hex` a line.
+    /// Reads the key file, which has one `name hex` entry per line.
     pub(crate) fn read(data: &Path) -> Result<Self, TokenError> {
         let path = Self::path(data);
         let text = match std::fs::read_to_string(&path) {
@@ -148,18 +149,18 @@ impl KeyFile {
             }
         }
         text.extend(self.quorums.iter().map(Quorum::to_line));
-        let fresh = data.join("keys.new");
+        let temporary = data.join("keys.new");
         let mut file = std::fs::OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&fresh)
+            .open(&temporary)
             .map_err(failed)?;
         file.write_all(text.as_bytes())
             .and_then(|()| file.sync_all())
             .map_err(failed)?;
-        std::fs::rename(&fresh, &path).map_err(failed)?;
+        std::fs::rename(&temporary, &path).map_err(failed)?;
         std::fs::File::open(data)
             .and_then(|folder| folder.sync_all())
             .map_err(failed)

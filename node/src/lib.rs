@@ -1,5 +1,5 @@
-//! The member daemon of a Symbolon cluster: a member (`symbolon-node-core`) on this machine, with its token, its disk and QUIC.
-//! It holds no plaintext.
+//! The daemon of a Symbolon node. It runs a member (`symbolon-node-core`) on this machine, and provides its HSM token,
+//! disk and QUIC transport. It holds no plaintext.
 #![forbid(unsafe_code)]
 
 mod backup;
@@ -31,11 +31,11 @@ mod token;
 mod token_probe;
 mod unseal;
 
-/// All settings that a configuration puts in force, as `check-config` shows them. `text` is checked as if the file
-/// `path` contained it; that file is not opened. The fuzzing target of the configuration calls this.
+/// Returns all effective settings of a configuration, as `check-config` shows them. `text` is checked as if the file
+/// `path` contained it, and that file is not opened. The configuration's fuzzing target calls this.
 ///
 /// # Errors
-/// Why the configuration is refused, as `check-config` says it.
+/// Returns the message with which `check-config` rejects the configuration.
 pub fn check_config(path: &std::path::Path, text: &str) -> Result<String, String> {
-    config::Config::in_force_of(path, text).map_err(|refused| refused.to_string())
+    config::Config::effective_settings_of(path, text).map_err(|error| error.to_string())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use symbolon_node_core::{Member, Standing, status};
 
-/// Prometheus text exposition format 0.0.4.
+/// Responds with the node's metrics, in the Prometheus text format 0.0.4.
 pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let status = status(&member);
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
@@ -146,24 +146,24 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     if let Ok(free) = member.store.free_bytes() {
         line("store_free_bytes", "gauge", "Bytes free on the store's disk", free);
     }
-    if let Ok(held) = member.store.held() {
+    if let Ok(memory) = member.store.held() {
         line(
             "store_memtable_bytes",
             "gauge",
             "Memory: what was written and not yet flushed to files",
-            held.memtables,
+            memory.memtables,
         );
         line(
             "store_cache_bytes",
             "gauge",
             "Memory: blocks of files that were read lately",
-            held.cache,
+            memory.cache,
         );
         line(
             "store_reader_bytes",
             "gauge",
             "Memory: index and filter of each open file",
-            held.readers,
+            memory.readers,
         );
     }
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)

@@ -1,5 +1,6 @@
-//! Finds changes of nodes that this node has missed. After two replacements it may know none of its peers, and a node that
-//! was itself replaced is no peer any more. So it asks as a client would: rosters prove themselves by their signatures.
+//! Detects roster changes that this node has missed. After two replacements it may know none of its peers, and a node
+//! that was itself replaced is no longer a peer. So it asks as a client would, and verifies the rosters by their
+//! signatures.
 
 use crate::peers::Peers;
 use std::sync::Arc;
@@ -8,10 +9,10 @@ use symbolon_client::{Endpoint, Options, later_rosters};
 use symbolon_crypto::Hash;
 use symbolon_node_core::Member;
 
-/// How often a node asks while its log stands still.
+/// How often a node asks for later rosters while its log does not advance.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until the member ends.
+/// Polls the other nodes for later rosters until the member stops.
 pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash) {
     let (version, options) = (member.roster.version, Options::default());
     loop {
@@ -28,7 +29,7 @@ pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash)
             continue;
         };
         if rosters.of_hash(&member.roster.hash).is_none() {
-            // The cluster was restored, and has taken another way since.
+            // The cluster was restored, and its rosters have diverged since.
             continue;
         }
         peers.show_rosters(rosters.steps_after(version).to_vec());

@@ -1,8 +1,8 @@
-//! A node that no roster names yet. It asks the running cluster, signs the next roster once operators have put it in, and takes
-//! part when that is in force.
+//! Joins a node that no roster names yet. It polls the running cluster, signs the next roster once operators have added
+//! it, and takes part when that roster becomes active.
 
 use crate::config::Config;
-use crate::genesis::is_this_node;
+use crate::genesis::check_own_entry;
 use crate::http;
 use crate::rosters;
 use crate::run::{self, RunError};
@@ -22,42 +22,42 @@ use symbolon_wire::v1;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How often it asks.
-const EVERY: Duration = Duration::from_secs(1);
-/// Time for one handshake; it takes one at a time.
-const PROBE_WITHIN: Duration = Duration::from_secs(2);
-/// Its name while it is a stranger. Certificates show no name.
-const NAME: &str = "spiffe://symbolon.invalid/newcomer";
+/// How often the node polls the cluster.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of one probe's handshake. Probes are answered one at a time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The node's client name while it is unregistered. Certificates do not show it.
+const CLIENT_NAME: &str = "spiffe://symbolon.invalid/newcomer";
 
-/// Waits until a roster with this node is in force; `None` if the node must stop instead.
+/// Waits until a roster that names this node is active. Returns `None` if the node must stop instead.
 pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>, RunError> {
     let cluster = rosters::cluster(config)?;
     let token = Token::open(config)?;
     token.verify()?;
-    let identity = Identity::generate(NAME, &mut rng()?).map_err(|_| RunError::BootKeys)?;
+    let identity = Identity::generate(CLIENT_NAME, &mut rng()?).map_err(|_| RunError::BootKeys)?;
     let identity = Arc::new(identity);
-    let (told, waits) = watch::channel(Some(String::new()));
+    let (reason_sender, wait_reason) = watch::channel(Some(String::new()));
     let health = config.http.as_ref().map(|http| {
-        let routes = http::of_waiting(config.node, "joining", waits);
+        let routes = http::waiting_routes(config.node, "joining", wait_reason);
         tokio::spawn(http::serve(routes, http.listen))
     });
-    // On the machine of the node that leaves, the port may still be taken.
+    // On the machine of the node that is being replaced, the port may still be in use.
     let probes = answer_probes(config, &token)
         .inspect_err(|error| tracing::warn!(%error, "operators cannot try this node's address"))
         .ok();
-    let found = loop {
+    let joined = loop {
         let connecting = Client::connect(cluster.clone(), None, Arc::clone(&identity), Options::default());
-        let asked = async {
+        let response = async {
             let client = connecting.await?;
             let known = Rosters::known(client.rosters(), cluster.genesis(), &symbolon_crypto::provider::AwsLc);
             let next = client.successor().await?;
             Ok::<_, symbolon_client::Error>((client, known, next))
         };
-        let asked = tokio::select! {
-            () = stop.ordered() => break None,
-            asked = asked => asked,
+        let response = tokio::select! {
+            () = stop.requested() => break None,
+            response = response => response,
         };
-        let waits = match asked {
+        let wait_reason = match response {
             Ok((client, Ok(known), next)) => {
                 if known.newest().node(config.node).is_some() {
                     break Some(known);
@@ -70,19 +70,19 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
                     ),
                 }
             }
-            Ok((_, Err(bad), _)) => bad.to_string(),
+            Ok((_, Err(invalid), _)) => invalid.to_string(),
             Err(error) => error.in_one_line(),
         };
-        let is_new = told.send_if_modified(|now| now.as_ref() != Some(&waits) && now.replace(waits.clone()).is_some());
+        let is_new = reason_sender.send_if_modified(|now| now.as_ref() != Some(&wait_reason) && now.replace(wait_reason.clone()).is_some());
         if is_new {
-            tracing::warn!("{waits}");
-            let status = format!("joining: {waits}");
+            tracing::warn!("{wait_reason}");
+            let status = format!("joining: {wait_reason}");
             // Reports the service as started: operators may take longer than a service manager waits. There may be none.
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status), sd_notify::NotifyState::Ready]);
         }
         tokio::select! {
-            () = stop.ordered() => break None,
-            () = tokio::time::sleep(EVERY) => {}
+            () = stop.requested() => break None,
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     };
     for task in health.into_iter().chain(probes) {
@@ -90,28 +90,28 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         // The port is free once the task has ended; its cancellation is expected.
         let _ = task.await;
     }
-    let Some(found) = found else { return Ok(None) };
-    rosters::keep(&config.data, &found)?;
-    Ok(Some(found))
+    let Some(joined) = joined else { return Ok(None) };
+    rosters::keep(&config.data, &joined)?;
+    Ok(Some(joined))
 }
 
 /// Proves this node's identity to any client, and does nothing else. `symbolon node replace` uses it to check the address.
 fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunError> {
     let identity = VerifyingKey::parse(&token.root.public_key(&token.identity)?).map_err(|_| RunError::BootKeys)?;
-    let leaf = run::leaf_since(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
+    let leaf = run::leaf_valid_from(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
     let address = config.listen;
     let socket = UdpSocket::bind(address).map_err(|reason| RunError::Listen { address, reason })?;
     let endpoint = run::endpoint(&leaf, &random_secret()?, socket)?;
     Ok(tokio::spawn(async move {
         while let Some(incoming) = endpoint.accept().await {
-            if let Ok(Ok(connection)) = tokio::time::timeout(PROBE_WITHIN, incoming).await {
+            if let Ok(Ok(connection)) = tokio::time::timeout(PROBE_TIMEOUT, incoming).await {
                 connection.close(CLOSED_SEALED.into(), b"it has not joined the cluster yet");
             }
         }
     }))
 }
 
-/// Signs the next roster if it names this node as it is; says what the node waits for.
+/// Signs the next roster if it describes this node correctly. Returns a description of what the node is waiting for.
 async fn sign(config: &Config, token: &Token, client: &Client, next: &Roster) -> Result<String, RunError> {
     let version = next.version;
     let Some(own) = next.node(config.node) else {
@@ -119,8 +119,8 @@ async fn sign(config: &Config, token: &Token, client: &Client, next: &Roster) ->
             "roster {version} waits for its nodes, and does not name this one"
         ));
     };
-    if let Err(wrong) = is_this_node(config, token, own) {
-        return Ok(wrong.to_string());
+    if let Err(mismatch) = check_own_entry(config, token, own) {
+        return Ok(mismatch.to_string());
     }
     let signature = token.root.sign(&token.identity, &roster_signature(&next.hash))?;
     let signed = v1::SuccessorSigned {

@@ -26,19 +26,19 @@ use symbolon_wire::tls::Leaf;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::{Mutex, mpsc};
 
-/// After a failed attempt a peer is left alone for this long.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A handshake takes at most this long.
-const HANDSHAKE: Duration = Duration::from_secs(2);
-/// An address may answer alone for so long before the next one is tried too.
-const LEAD: Duration = Duration::from_millis(250);
+/// How long to wait after a failed connection attempt before the peer is tried again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+/// The timeout for connecting to a peer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The head start that an address gets before the next address is tried in parallel.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// Size limit of a node's first message on a connection.
 const HELLO_BYTES_MAX: usize = 256 * 1024;
 
-/// Most addresses of unknown nodes that are remembered.
+/// The maximum number of addresses of unknown nodes that are remembered.
 const UNKNOWN_PEERS_MAX: usize = 8;
 
-/// One other node.
+/// The address, TLS configuration and connection of one other node.
 struct Peer {
     address: String,
     config: ClientConfig,
@@ -48,42 +48,42 @@ struct Peer {
 #[derive(Default)]
 struct PeerState {
     connection: Option<Connection>,
-    failed: Option<Instant>,
+    failed_at: Option<Instant>,
     excluded: bool,
 }
 
-/// The other nodes.
+/// The outbound connections to the other nodes.
 pub(crate) struct Peers {
     endpoint: Endpoint,
     peers: BTreeMap<u16, Peer>,
-    /// Sent first on every connection: this node's boot statement.
+    /// This node's boot statement, which is sent first on every connection.
     introduction: Bytes,
     roster: Arc<Roster>,
     fences: Arc<Fences>,
-    /// Takes the boot statements with which other nodes refuse this boot.
+    /// Receives the newer boot statements with which other nodes reject this boot.
     refused: mpsc::UnboundedSender<v1::BootKeys>,
-    /// Why another node refuses every boot of this one.
+    /// The reason why another node rejects every boot of this node.
     refusal: std::sync::Mutex<Option<String>>,
-    /// Steps to a later roster that another node has shown.
+    /// The steps to a later roster that another node has sent.
     shown: std::sync::Mutex<Vec<v1::RosterStep>>,
-    /// Where each node's last connection came from. A node listens there too: it has one socket.
+    /// The source address of each node's last connection. A node listens there too, because it has only one socket.
     came_from: std::sync::Mutex<BTreeMap<u16, SocketAddr>>,
-    /// Nodes that only answer there.
+    /// The nodes that answer only at an address other than the roster's.
     moved: std::sync::Mutex<BTreeMap<u16, SocketAddr>>,
-    /// Hosts at which nodes may be that have moved.
-    elsewhere: Vec<String>,
-    /// Where connections came from that claimed to be of a node which the roster does not name.
+    /// Additional hosts to try for nodes that may have moved.
+    fallback_hosts: Vec<String>,
+    /// The source addresses of connections that claimed to be from a node that the roster does not name.
     unknown_peers: std::sync::Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Peers {
-    /// `configs` holds address and TLS configuration of each other node.
+    /// Creates the connection set. `configs` holds the address and TLS configuration of each other node.
     pub(crate) fn new(
         endpoint: Endpoint,
         configs: Vec<(u16, String, ClientConfig)>,
         introduction: &v1::BootKeys,
         (roster, fences): (Arc<Roster>, Arc<Fences>),
-        elsewhere: Vec<String>,
+        fallback_hosts: Vec<String>,
     ) -> (Self, mpsc::UnboundedReceiver<v1::BootKeys>) {
         let (refused, refusals) = mpsc::unbounded_channel();
         let peers = configs
@@ -110,18 +110,19 @@ impl Peers {
             shown: std::sync::Mutex::default(),
             came_from: std::sync::Mutex::default(),
             moved: std::sync::Mutex::default(),
-            elsewhere,
+            fallback_hosts,
             unknown_peers: std::sync::Mutex::default(),
         };
         (peers, refusals)
     }
 
-    /// Remembers where a node came from, which has proved its identity.
+    /// Records the source address of a node that has proved its identity.
     pub(crate) fn came_from(&self, node: u16, address: SocketAddr) {
         lock(&self.came_from).insert(node, address);
     }
 
-    /// The same for a boot that this node cannot check: it may have moved under a roster that this one has missed.
+    /// Records a possible address of a node whose boot cannot be verified. It may have moved under a roster that this
+    /// node has missed.
     pub(crate) fn may_be_at(&self, node: u16, address: SocketAddr) {
         lock(&self.came_from).entry(node).or_insert(address);
     }
@@ -153,17 +154,17 @@ impl Peers {
             return Some(connection.clone());
         }
         state.connection = None;
-        if state.excluded || state.failed.is_some_and(|at| at.elapsed() < PAUSE) {
+        if state.excluded || state.failed_at.is_some_and(|at| at.elapsed() < RECONNECT_DELAY) {
             return None;
         }
-        match tokio::time::timeout(HANDSHAKE, self.connect(node, peer)).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, self.connect(node, peer)).await {
             Ok(Some(connection)) => {
-                state.failed = None;
+                state.failed_at = None;
                 state.connection = Some(connection.clone());
                 Some(connection)
             }
             _ => {
-                state.failed = Some(Instant::now());
+                state.failed_at = Some(Instant::now());
                 None
             }
         }
@@ -175,10 +176,10 @@ impl Peers {
             connection.close(6_u32.into(), b"superseded");
             return None;
         }
-        let answer = tell(&connection, self.introduction.clone()).await?;
+        let answer = send_request(&connection, self.introduction.clone()).await?;
         match answer.result {
             Some(peer_response::Result::Superseded(newer)) => {
-                self.hear(newer);
+                self.report_newer_boot(newer);
                 None
             }
             Some(peer_response::Result::Rosters(shown)) => {
@@ -193,21 +194,22 @@ impl Peers {
         }
     }
 
-    /// Tries all addresses of the node's name: this machine or that one may lack IPv4 or IPv6. The last resorts are the address that
-    /// the node came from, and the hosts of the cluster's address: it may have moved. Each gets a short lead over the next.
+    /// Tries all addresses of the node's host name, because either machine may lack IPv4 or IPv6. In case the node has
+    /// moved, the last resorts are the address that it last connected from, and the hosts of the cluster's address.
+    /// Each address gets a short head start over the next.
     async fn dial(&self, node: u16, peer: &Peer) -> Option<Connection> {
-        let (mut addresses, mut why) = (Vec::new(), vec!["it has no address".to_owned()]);
-        let listed = look_up(&peer.address, &mut addresses, &mut why).await;
+        let (mut addresses, mut failures) = (Vec::new(), vec!["it has no address".to_owned()]);
+        let listed = resolve(&peer.address, &mut addresses, &mut failures).await;
         addresses.extend(lock(&self.came_from).get(&node).copied());
-        for host in &self.elsewhere {
-            look_up(host, &mut addresses, &mut why).await;
+        for host in &self.fallback_hosts {
+            resolve(host, &mut addresses, &mut failures).await;
         }
         let mut dialling = FuturesUnordered::new();
-        for (place, address) in addresses.iter().enumerate() {
-            if addresses.iter().take(place).any(|earlier| earlier == address) {
+        for (index, address) in addresses.iter().enumerate() {
+            if addresses.iter().take(index).any(|earlier| earlier == address) {
                 continue;
             }
-            let lead = LEAD * u32::try_from(place).unwrap_or(u32::MAX);
+            let lead = HEAD_START * u32::try_from(index).unwrap_or(u32::MAX);
             dialling.push(async move {
                 tokio::time::sleep(lead).await;
                 let name = server_name(node);
@@ -216,7 +218,7 @@ impl Peers {
                     Ok(connecting) => connecting.await.map_err(|error| error.to_string()),
                     Err(error) => Err(error.to_string()),
                 };
-                (place, connected.map_err(|error| format!("{address}: {error}")))
+                (index, connected.map_err(|error| format!("{address}: {error}")))
             });
         }
         while let Some((place, connected)) = dialling.next().await {
@@ -229,20 +231,20 @@ impl Peers {
                     };
                     return Some(connection);
                 }
-                Err(error) => why.push(error),
+                Err(error) => failures.push(error),
             }
         }
-        tracing::debug!(node, address = peer.address, ?why, "another node cannot be reached");
+        tracing::debug!(node, address = peer.address, why = ?failures, "another node cannot be reached");
         None
     }
 
-    /// Whether the process that answers as `node` is its newest boot, as far as this node knows. If two processes have
-    /// one identity, the older one may be at the address.
+    /// Returns whether the process that answers as `node` is its newest boot, as far as this node knows. If two
+    /// processes have one identity, the older one may be at the address.
     async fn is_newest(&self, node: u16, connection: &Connection) -> bool {
         let Some(newest) = self.fences.newest(node) else {
             return true;
         };
-        let Some(leaf) = shown_by(connection) else { return false };
+        let Some(leaf) = peer_certificate(connection) else { return false };
         if newest.tls_key == leaf.key.spki().as_slice() {
             return true;
         }
@@ -258,19 +260,19 @@ impl Peers {
             return false;
         };
         if statement.roster_hash != self.roster.hash.as_slice() {
-            // This node may have missed a change of nodes. The steps to it prove themselves, whichever boot shows them.
-            let answer = tell(connection, self.introduction.clone()).await;
+            // This node may have missed a roster change. The steps to it can be verified, whichever boot sends them.
+            let answer = send_request(connection, self.introduction.clone()).await;
             if let Some(peer_response::Result::Rosters(shown)) = answer.and_then(|answer| answer.result) {
                 *lock(&self.shown) = shown.steps;
             }
             return false;
         }
         let checked = check_boot(&self.roster, &AwsLc, &statement);
-        checked.is_some_and(|(of, boot)| of == node && boot.tls_key == leaf.key)
+        checked.is_some_and(|(index, boot)| index == node && boot.tls_key == leaf.key)
             && BootId::of(&statement) > BootId::of(&newest)
     }
 
-    /// Sends a request, and returns the answer as it came.
+    /// Sends a request, and returns the undecoded response.
     async fn answer(&self, node: u16, kind: peer_request::Kind, timeout: Duration) -> Result<Vec<u8>, PeerError> {
         let request: Bytes = v1::PeerRequest { kind: Some(kind) }.encode_to_vec().into();
         let connection = self.connection(node).await.ok_or(PeerError::Unreachable(node))?;
@@ -289,14 +291,14 @@ impl Peers {
     fn result(&self, node: u16, answer: v1::PeerResponse) -> Result<peer_response::Result, PeerError> {
         match answer.result {
             Some(peer_response::Result::Superseded(newer)) => {
-                self.hear(newer);
+                self.report_newer_boot(newer);
                 Err(PeerError::NoAnswer(node))
             }
             answer => answer.ok_or(PeerError::NoAnswer(node)),
         }
     }
 
-    fn hear(&self, newer: v1::BootKeys) {
+    fn report_newer_boot(&self, newer: v1::BootKeys) {
         // The receiver lives as long as the node.
         let _ = self.refused.send(newer);
     }
@@ -315,11 +317,11 @@ impl Peers {
     }
 }
 
-/// Adds the addresses of a host; returns how many there are in all.
-async fn look_up(host: &str, addresses: &mut Vec<SocketAddr>, why: &mut Vec<String>) -> usize {
+/// Resolves a host and appends its addresses. Returns the total number of addresses.
+async fn resolve(host: &str, addresses: &mut Vec<SocketAddr>, failures: &mut Vec<String>) -> usize {
     match tokio::net::lookup_host(host).await {
-        Ok(found) => addresses.extend(found),
-        Err(error) => why.push(format!("{host}: {error}")),
+        Ok(resolved) => addresses.extend(resolved),
+        Err(error) => failures.push(format!("{host}: {error}")),
     }
     addresses.len()
 }
@@ -363,8 +365,8 @@ impl symbolon_node_core::Peers for Peers {
             let request = v1::PeerRequest {
                 kind: Some(peer_request::Kind::Gossip(v1::Gossip::default())),
             };
-            shown_by(&connection).is_some_and(|leaf| leaf.key == *tls_key)
-                && tell(&connection, request.encode_to_vec().into()).await.is_some()
+            peer_certificate(&connection).is_some_and(|leaf| leaf.key == *tls_key)
+                && send_request(&connection, request.encode_to_vec().into()).await.is_some()
         })
     }
 
@@ -372,9 +374,9 @@ impl symbolon_node_core::Peers for Peers {
         Box::pin(async move {
             let Some(peer) = self.peers.get(&node) else { return };
             let mut state = peer.state.lock().await;
-            state.failed = None;
+            state.failed_at = None;
             let newest = self.fences.newest(node);
-            let older = |connection: &mut Connection| match (&newest, shown_by(connection)) {
+            let older = |connection: &mut Connection| match (&newest, peer_certificate(connection)) {
                 (Some(newest), Some(leaf)) => newest.tls_key != leaf.key.spki().as_slice(),
                 _ => false,
             };
@@ -408,8 +410,8 @@ impl symbolon_node_core::Peers for Peers {
     }
 }
 
-/// The certificate that the other end showed.
-fn shown_by(connection: &Connection) -> Option<Leaf> {
+/// Returns the certificate that the other end presented.
+fn peer_certificate(connection: &Connection) -> Option<Leaf> {
     let certificates = connection.peer_identity()?;
     let certificates = certificates
         .downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>()
@@ -418,7 +420,7 @@ fn shown_by(connection: &Connection) -> Option<Leaf> {
 }
 
 /// Sends a request, and returns the other node's answer if there is one.
-async fn tell(connection: &Connection, request: Bytes) -> Option<v1::PeerResponse> {
+async fn send_request(connection: &Connection, request: Bytes) -> Option<v1::PeerResponse> {
     let answer = exchange(connection, request, PEER_ANSWER_BYTES_MAX).await.ok()?;
     decode(answer.into(), PEER_ANSWER_BYTES_MAX).ok()
 }

@@ -1,11 +1,11 @@
-//! The token's PIN: from a file, or from systemd (`LoadCredentialEncrypted=`).
+//! Reads the HSM token's PIN from a file, or from systemd (`LoadCredentialEncrypted=`).
 
 use crate::token::TokenError;
 use std::path::{Path, PathBuf};
 use symbolon_hsm::Pin;
 use zeroize::Zeroizing;
 
-/// Largest PIN file, bytes.
+/// The maximum size of a PIN file.
 const PIN_BYTES_MAX: u64 = 4096;
 
 pub(crate) fn read_pin(file: Option<&Path>, credential: Option<&str>) -> Result<Pin, TokenError> {

@@ -1,5 +1,6 @@
-//! Fetches the keys of platforms in a process of its own. It reads what servers outside send, so it can open neither this
-//! node's data nor its token: it starts without them, and the kernel keeps it from all files but a few.
+//! Fetches the signing keys of OIDC issuers in a separate process. That process parses what external servers send, so
+//! it must not reach this node's data or HSM token. It starts without them, and the kernel denies it all but a few
+//! files.
 
 use crate::token_probe::this_program;
 use bytes::Bytes;
@@ -13,15 +14,15 @@ use std::time::Duration;
 use symbolon_http::{Get, get};
 use symbolon_node_core::Platforms;
 
-/// Largest key set, bytes.
+/// The maximum size of a key set.
 const KEYS_BYTES_MAX: usize = 256 * 1024;
-/// Longest reason for a failure, bytes.
+/// The maximum length of the reason for a failure.
 const REASON_BYTES_MAX: usize = 1024;
-/// Both documents arrive within this time.
-const WITHIN: Duration = Duration::from_secs(35);
+/// The timeout for fetching both the discovery document and the key set.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// What the process may read: how names are resolved, and whom this machine trusts.
-const READABLE: [&str; 16] = [
+/// The paths that the process may read, for name resolution and trusted certificates.
+const READABLE_PATHS: [&str; 16] = [
     "/etc/resolv.conf",
     "/etc/hosts",
     "/etc/host.conf",
@@ -40,8 +41,8 @@ const READABLE: [&str; 16] = [
     "/usr/share/ca-certificates",
 ];
 
-/// Variables that the process gets.
-const VARIABLES: [&str; 8] = [
+/// The environment variables that are passed to the process.
+const INHERITED_VARIABLES: [&str; 8] = [
     "SSL_CERT_FILE",
     "SSL_CERT_DIR",
     "HTTPS_PROXY",
@@ -52,12 +53,12 @@ const VARIABLES: [&str; 8] = [
     "no_proxy",
 ];
 
-/// The name of its command.
+/// The name of the hidden subcommand that the process runs.
 pub(crate) const COMMAND: &str = "fetch-keys";
 
-/// Starts the process for each platform that is due.
+/// Fetches an issuer's keys by starting the sandboxed process.
 pub(crate) struct KeyFetchProcess {
-    /// Whether it may run where the kernel cannot lock it in.
+    /// Whether the process may run even if the kernel cannot sandbox it.
     pub(crate) development: bool,
 }
 
@@ -69,7 +70,7 @@ impl Platforms for KeyFetchProcess {
             command.args(inner.then_some("--inner"));
             command.args(self.development.then_some("--development"));
             command.envs(
-                VARIABLES
+                INHERITED_VARIABLES
                     .iter()
                     .filter_map(|name| Some((name, std::env::var_os(name)?))),
             );
@@ -79,36 +80,36 @@ impl Platforms for KeyFetchProcess {
                 .stderr(Stdio::piped());
             let mut command = tokio::process::Command::from(command);
             let running = command.kill_on_drop(true).output();
-            let done = tokio::time::timeout(WITHIN, running).await;
-            let done = done.map_err(|_| format!("no answer in {} s", WITHIN.as_secs()))?;
-            let done = done.map_err(|error| error.to_string())?;
-            if !done.status.success() {
-                let why = String::from_utf8_lossy(&done.stderr);
-                return Err(why.trim().chars().take(REASON_BYTES_MAX).collect());
+            let output = tokio::time::timeout(FETCH_TIMEOUT, running).await;
+            let output = output.map_err(|_| format!("no answer in {} s", FETCH_TIMEOUT.as_secs()))?;
+            let output = output.map_err(|error| error.to_string())?;
+            if !output.status.success() {
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                return Err(stderr.trim().chars().take(REASON_BYTES_MAX).collect());
             }
-            Ok(done.stdout.into())
+            Ok(output.stdout.into())
         })
     }
 }
 
-/// What the process does: writes the key set of the issuer at `url` to standard output.
+/// Runs in the sandboxed process, and writes the key set of the issuer at `url` to standard output.
 pub(crate) fn fetch(url: &str, inner: bool, development: bool) -> Result<(), Box<dyn std::error::Error>> {
-    if let Err(why) = lock_in() {
-        let told = format!("the kernel cannot keep it from this node's files: {why}");
+    if let Err(reason) = enter_sandbox() {
+        let message = format!("the kernel cannot sandbox the process that fetches the keys: {reason}");
         if !development {
-            return Err(format!("{told}; operators can bring the keys: symbolon issuer add --keys").into());
+            return Err(format!("{message}; operators can bring the keys: symbolon issuer add --keys").into());
         }
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let keys = runtime.block_on(published(url, inner))?;
+    let keys = runtime.block_on(download_key_set(url, inner))?;
     std::io::stdout().write_all(&keys)?;
     Ok(())
 }
 
-/// Takes from this process all files but [`READABLE`], and the right to write any.
-fn lock_in() -> Result<(), String> {
+/// Denies this process access to all files except [`READABLE_PATHS`], and all write access.
+fn enter_sandbox() -> Result<(), String> {
     let trusted = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(std::env::var_os);
-    let readable = READABLE.iter().map(PathBuf::from);
+    let readable = READABLE_PATHS.iter().map(PathBuf::from);
     let readable = readable.chain(trusted.into_iter().flatten().map(PathBuf::from));
     let locked = Ruleset::default()
         .handle_access(AccessFs::from_all(ABI::V1))
@@ -122,15 +123,15 @@ fn lock_in() -> Result<(), String> {
     }
 }
 
-/// What the issuer says of itself (OpenID Connect Discovery 1.0).
+/// An issuer's discovery document (OpenID Connect Discovery 1.0).
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
     jwks_uri: String,
 }
 
-async fn published(url: &str, inner: bool) -> Result<Bytes, Box<dyn std::error::Error>> {
-    let fetched = |url| {
+async fn download_key_set(url: &str, inner: bool) -> Result<Bytes, Box<dyn std::error::Error>> {
+    let download = |url| {
         get(Get {
             url,
             authorization: None,
@@ -138,13 +139,13 @@ async fn published(url: &str, inner: bool) -> Result<Bytes, Box<dyn std::error::
             bytes_max: KEYS_BYTES_MAX,
         })
     };
-    let at = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));
-    let discovery: Discovery = serde_json::from_slice(&fetched(&at).await?)
-        .map_err(|error| format!("{at} is no discovery document: {error}"))?;
+    let discovery_url = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));
+    let discovery: Discovery = serde_json::from_slice(&download(&discovery_url).await?)
+        .map_err(|error| format!("{discovery_url} is not a discovery document: {error}"))?;
     if discovery.issuer != url {
-        return Err(format!("{at} is that of another issuer, {}", discovery.issuer).into());
+        return Err(format!("{discovery_url} is that of another issuer, {}", discovery.issuer).into());
     }
-    Ok(fetched(&discovery.jwks_uri).await?)
+    Ok(download(&discovery.jwks_uri).await?)
 }
 
 #[cfg(test)]
@@ -153,7 +154,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// A server could otherwise pass off another platform's keys as its own.
+    /// A server could otherwise pass off another issuer's keys as its own.
     #[tokio::test]
     async fn the_keys_of_another_issuer_do_not_count() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -168,11 +169,11 @@ mod tests {
             );
             stream.write_all(answer.as_bytes()).await.unwrap();
         };
-        let (refused, ()) = tokio::join!(published(&url, true), serving);
-        let told = refused.unwrap_err().to_string();
+        let (refused, ()) = tokio::join!(download_key_set(&url, true), serving);
+        let message = refused.unwrap_err().to_string();
         assert!(
-            told.ends_with("is that of another issuer, https://other.example"),
-            "{told}"
+            message.ends_with("is that of another issuer, https://other.example"),
+            "{message}"
         );
     }
 }

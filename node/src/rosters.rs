@@ -1,4 +1,5 @@
-//! The rosters that a node knows before its store is open. They are public, and lead on from a pinned one by signatures.
+//! The rosters that a node knows before its store is open. They are public, and form a chain of signatures from a
+//! pinned roster.
 
 use crate::config::Config;
 use crate::run::RunError;
@@ -10,17 +11,17 @@ use symbolon_crypto::provider::AwsLc;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 
-/// All rosters that this node has seen in force, in its folder.
-const FILE: &str = "rosters";
+/// The file in the data directory that holds all rosters that this node has seen active.
+const ROSTERS_FILE: &str = "rosters";
 
-/// Its path.
+/// Returns the path of the roster file.
 pub(crate) fn path(data: &Path) -> PathBuf {
-    data.join(FILE)
+    data.join(ROSTERS_FILE)
 }
 
-/// The rosters that this node knows; `None` if it waits until a running cluster takes it in.
+/// Loads the rosters that this node knows. Returns `None` if the node is still waiting to join a running cluster.
 pub(crate) fn known(config: &Config) -> Result<Option<Rosters>, RunError> {
-    let begun = match (&config.genesis, &config.cluster) {
+    let genesis = match (&config.genesis, &config.cluster) {
         (Some(path), _) => {
             let encoded = std::fs::read(path).map_err(|reason| RunError::RosterFile {
                 path: path.clone(),
@@ -31,32 +32,32 @@ pub(crate) fn known(config: &Config) -> Result<Option<Rosters>, RunError> {
         (None, Some(_)) => None,
         (None, None) => return Err(RunError::NoGenesis),
     };
-    let pinned = match &begun {
-        Some(begun) if config.cluster.is_some() && *cluster(config)?.genesis() != begun.hash => {
-            return Err(RunError::OtherCluster);
+    let pinned = match &genesis {
+        Some(genesis) if config.cluster.is_some() && *cluster(config)?.genesis() != genesis.hash => {
+            return Err(RunError::ClusterMismatch);
         }
-        Some(begun) => begun.hash,
+        Some(genesis) => genesis.hash,
         None => *cluster(config)?.genesis(),
     };
-    let kept = kept(&path(&config.data), &pinned)?;
-    Ok(kept.or_else(|| begun.map(Rosters::since)))
+    let saved = saved(&path(&config.data), &pinned)?;
+    Ok(saved.or_else(|| genesis.map(Rosters::since)))
 }
 
-/// The same for a node that has taken part.
+/// Loads the rosters of a node that has already joined, and fails for any other.
 pub(crate) fn of_member(config: &Config) -> Result<Rosters, RunError> {
-    known(config)?.ok_or(RunError::NotYetIn(config.node))
+    known(config)?.ok_or(RunError::NotJoined(config.node))
 }
 
-/// The running cluster that a new node joins.
+/// Returns the address of the running cluster that a new node joins.
 pub(crate) fn cluster(config: &Config) -> Result<Endpoint, RunError> {
     let address = config.cluster.as_deref().ok_or(RunError::NoGenesis)?;
     Ok(Endpoint::parse(address)?)
 }
 
-/// Where nodes may be that do not answer at the roster's address: the other hosts of the cluster's address. If this node has taken
-/// another's address, others may have done the same.
+/// Returns the hosts to try for nodes that do not answer at the roster's address: the other hosts of the cluster's
+/// address. If this node has taken another node's address, others may have done the same.
 pub(crate) fn elsewhere(config: &Config, roster: &Roster) -> Result<Vec<String>, RunError> {
-    let own = config.advertised();
+    let own = config.advertised_address();
     let mut hosts = match config.cluster {
         Some(_) => cluster(config)?.hosts().to_vec(),
         None => Vec::new(),
@@ -73,13 +74,13 @@ pub(crate) fn elsewhere(config: &Config, roster: &Roster) -> Result<Vec<String>,
     Ok(hosts)
 }
 
-fn kept(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
+fn saved(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
     match std::fs::read(path) {
         Ok(encoded) => match Rosters::known(encoded.into(), pinned, &AwsLc) {
             Ok(rosters) => Ok(Some(rosters)),
             Err(bad) => {
-                // The others show them again.
-                tracing::warn!(%bad, path = %path.display(), "the kept rosters are not used");
+                // The other nodes will send the rosters again.
+                tracing::warn!(%bad, path = %path.display(), "the saved rosters are invalid and are ignored");
                 Ok(None)
             }
         },
@@ -91,11 +92,11 @@ fn kept(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
     }
 }
 
-/// Keeps rosters for the next start.
+/// Saves the rosters atomically for the next start.
 pub(crate) fn keep(data: &Path, rosters: &Rosters) -> Result<(), RunError> {
     let (path, new) = (path(data), data.join("rosters.new"));
     let encoded = rosters.encoded();
-    if std::fs::read(&path).is_ok_and(|kept| kept == encoded) {
+    if std::fs::read(&path).is_ok_and(|saved| saved == encoded) {
         return Ok(());
     }
     let written = std::fs::write(&new, encoded).and_then(|()| {

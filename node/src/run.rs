@@ -1,9 +1,10 @@
-//! From configuration to a serving member: token, keys, store, boot keys, consensus, endpoint.
+//! Starts a node from its configuration: opens the HSM token, keys and store, generates the boot keys, and starts
+//! consensus and the endpoint.
 
 use crate::backup;
 use crate::clocks::{self, Machine};
 use crate::config::Config;
-use crate::connection_limits::Guests;
+use crate::connection_limits::InboundConnections;
 use crate::copies;
 use crate::http;
 use crate::key_file::KeyFile;
@@ -48,16 +49,16 @@ use symbolon_wire::tls::{self, TlsError};
 use symbolon_wire::v1;
 use tokio::sync::mpsc;
 
-/// A node's certificate is valid for this long, s. A node that runs longer must be restarted.
-const LEAF_S: u64 = 10 * 366 * 24 * 60 * 60;
-/// How long a node waits for its address, and how often it looks.
-const LISTENS_WITHIN: Duration = Duration::from_secs(15);
-const LISTEN_AGAIN: Duration = Duration::from_millis(200);
-/// Local records: E_e and the sealing seed of an epoch, wrapped by W_e.
+/// The validity of a node's certificate, in seconds. A node that runs longer must be restarted.
+const CERTIFICATE_VALIDITY_S: u64 = 10 * 366 * 24 * 60 * 60;
+/// How long a node waits for its address to become free, and how often it retries.
+const BIND_TIMEOUT: Duration = Duration::from_secs(15);
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The key prefixes of the local records that hold an epoch's key E_e and sealing seed, both wrapped by W_e.
 const EPOCH_KEY: u8 = 0x03;
 const EPOCH_SEED: u8 = 0x04;
 
-/// Why a node does not start.
+/// The reason why a node does not start, or stops running.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     /// The configuration names no roster.
@@ -66,26 +67,26 @@ pub(crate) enum RunError {
     /// The roster file cannot be read.
     #[error("{}: {reason}. The finished roster of the cluster belongs there (symbolon init)", path.display())]
     RosterFile {
-        /// The file.
+        /// The roster file.
         path: PathBuf,
-        /// Why it cannot be read.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     /// `genesis` and `cluster` name two clusters.
-    #[error("`cluster` is the address of another cluster than that of `genesis`: correct it in the configuration")]
-    OtherCluster,
-    /// The address of the cluster to join.
+    #[error("`cluster` and `genesis` name different clusters: correct it in the configuration")]
+    ClusterMismatch,
+    /// The address of the cluster to join is invalid.
     #[error("cluster: {0}")]
     Cluster(#[from] BadEndpoint),
     /// No roster names this node yet.
-    #[error("the cluster has not taken in node {0} yet: symbolon node replace")]
-    NotYetIn(u16),
+    #[error("node {0} has not joined the cluster yet: symbolon node replace")]
+    NotJoined(u16),
     /// A roster describes this node wrongly.
     #[error("node {node} does not sign this roster: it names another {what} for this node")]
-    OtherEntry {
-        /// This node.
+    EntryMismatch {
+        /// This node's index.
         node: u16,
-        /// Index, identity key, sealing key, region or address.
+        /// The field that differs: index, identity key, sealing key, region or address.
         what: &'static str,
     },
     /// The roster is invalid.
@@ -95,34 +96,34 @@ pub(crate) enum RunError {
     Roster(#[from] RosterError),
     /// This node's token is not the one that the roster names.
     #[error("the identity key in the token is not the one that the roster names for node {0}")]
-    OtherIdentity(u16),
-    /// The token or the key file.
+    IdentityMismatch(u16),
+    /// The HSM token or the key file cannot be used.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The keys of the epoch.
+    /// The epoch's keys cannot be used.
     #[error(transparent)]
     Holder(#[from] HolderError),
-    /// The epoch's keys are not there.
+    /// The epoch's keys are missing from the store.
     #[error("the keys of epoch {0} are missing from the store; restore this node from a backup")]
     EpochKeysMissing(u64),
     /// The token, or something impersonating it, returned a different E_e.
     #[error("the token does not give back the key of this node's fragments of epoch {0}, but another")]
-    OtherEpochKey(u64),
-    /// The member.
+    EpochKeyMismatch(u64),
+    /// The member failed to start or to keep running.
     #[error(transparent)]
     Member(#[from] StartError),
-    /// The node sealed itself, and its token is back: only a new start opens its keys.
-    #[error("the token answers again: the node starts anew")]
-    TokenBack,
+    /// The node sealed itself, and its HSM token responds again. Only a restart opens its keys.
+    #[error("the token answers again: the node restarts")]
+    TokenRecovered,
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("the keys of this boot cannot be made")]
+    #[error("the keys of this boot cannot be generated")]
     BootKeys,
     #[error("cannot listen on {address}: {reason}")]
     Listen {
-        /// The address.
+        /// The address to listen on.
         address: std::net::SocketAddr,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     #[error("the runtime does not start: {0}")]
@@ -132,8 +133,8 @@ pub(crate) enum RunError {
 }
 
 impl RunError {
-    /// Whether another start can only do harm: the token counts wrong PINs, and a copy may take the first process's place once
-    /// that is restarted. For a replaced node, it is useless.
+    /// Returns whether a restart could only do harm: the token counts wrong PINs, and a copy of a node may take the
+    /// first process's place once that is restarted. For a replaced node, a restart is useless.
     pub(crate) fn is_final(&self) -> bool {
         use symbolon_hsm::RootError::{LastTry, PinLocked, WrongPin};
         matches!(
@@ -174,16 +175,16 @@ impl From<symbolon_hsm::RootError> for RunError {
     }
 }
 
-/// A warning if the roster has another address for this node than its configuration.
-pub(crate) fn looked_for_elsewhere(config: &Config, roster: &Roster) -> Option<String> {
-    let (says, own) = (&roster.node(config.node)?.address, config.advertised());
-    (*says != own).then(|| format!("others look for this node at {says}, as the roster says; `address` here is {own}"))
+/// Returns a warning if this node's address in the roster differs from the one in its configuration.
+pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Option<String> {
+    let (listed, own) = (&roster.node(config.node)?.address, config.advertised_address());
+    (*listed != own).then(|| format!("others look for this node at {listed}, as the roster says; `address` here is {own}"))
 }
 
-/// Opens the token, and the keys that it opens alone.
+/// Opens the HSM token, and unwraps the keys that need no operators.
 pub(crate) fn unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, RunError> {
-    let token = own_token(config, roster)?;
-    let member = roster.node(config.node).ok_or(RunError::OtherIdentity(config.node))?;
+    let token = open_own_token(config, roster)?;
+    let member = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
     Ok(Unsealing::start(
         config,
         roster.cluster,
@@ -193,22 +194,23 @@ pub(crate) fn unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, R
 }
 
 /// Opens the token, and checks that it is the one that the roster names for this node.
-pub(crate) fn own_token(config: &Config, roster: &Roster) -> Result<Token, RunError> {
+pub(crate) fn open_own_token(config: &Config, roster: &Roster) -> Result<Token, RunError> {
     let token = Token::open(config)?;
     token.verify()?;
-    let member = roster.node(config.node).ok_or(RunError::OtherIdentity(config.node))?;
+    let member = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
     match token.root.public_key(&token.identity)? == member.identity.spki() {
         true => Ok(token),
-        false => Err(RunError::OtherIdentity(config.node)),
+        false => Err(RunError::IdentityMismatch(config.node)),
     }
 }
 
-/// How the store is opened.
+/// Returns the options for opening the store.
 pub(crate) fn options(state_key: Secret<32>) -> Result<Options, TokenError> {
     Ok(Options::new(state_key, Arc::new(AwsLc), Box::new(rng()?)))
 }
 
-/// Opens this node's fragments with the keys of the roster that introduced it: no later one changes them.
+/// Returns the holder of this node's fragments. It uses the keys of the roster that introduced the node, because no
+/// later roster changes them.
 pub(crate) async fn holder(
     config: &Config,
     store: &Store,
@@ -217,13 +219,14 @@ pub(crate) async fn holder(
     provider: Arc<dyn Provider>,
 ) -> Result<Holder, RunError> {
     let introduced = rosters.all().find(|roster| roster.node(config.node).is_some());
-    let introduced = introduced.ok_or(RunError::NotYetIn(config.node))?;
+    let introduced = introduced.ok_or(RunError::NotJoined(config.node))?;
     let (e_e, seed) = epoch_keys(config, store, token, introduced.version).await?;
     let epochs = Arc::new(Epochs::of(rosters).map_err(StartError::from)?);
     Ok(Holder::new(epochs, config.node, e_e, &seed, provider)?)
 }
 
-/// E_e and the sealing seed, from the barrier. At the first boot E_e is made, and the seed is moved inside.
+/// Loads the epoch key E_e and the sealing seed from the barrier. At the first boot, E_e is generated and the seed is
+/// moved inside.
 pub(crate) async fn epoch_keys(
     config: &Config,
     store: &Store,
@@ -239,7 +242,7 @@ pub(crate) async fn epoch_keys(
         // A key has only one wrapping (RFC 3394), so this detects a wrong key, which would seal fragments that the
         // right one never opens.
         if token.root.wrap(&token.wrapping, &e_e)?[..] != wrapped[..] {
-            return Err(RunError::OtherEpochKey(epoch));
+            return Err(RunError::EpochKeyMismatch(epoch));
         }
         // The first start was interrupted before it removed the seed from the key file.
         if file.seed.take().is_some() {
@@ -291,15 +294,15 @@ fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tl
     ))
 }
 
-/// The node's certificate for this boot, issued by its identity key. Its dates prove nothing, but earlier builds check them: so
-/// they begin with the roster, and hold whatever this machine's clock shows now.
+/// Issues the node's certificate for this boot with its identity key. The validity dates prove nothing, but earlier
+/// builds check them. So they start at the roster's creation, and hold whatever this machine's clock shows now.
 pub(crate) fn leaf(roster: &Roster, token: &Token, node: u16, tls_key: &SigningKey) -> Result<tls::Identity, RunError> {
-    let identity = &roster.node(node).ok_or(RunError::OtherIdentity(node))?.identity;
-    leaf_since(roster.created_ms / 1000, identity, token, tls_key)
+    let identity = &roster.node(node).ok_or(RunError::IdentityMismatch(node))?.identity;
+    leaf_valid_from(roster.created_ms / 1000, identity, token, tls_key)
 }
 
-/// The same for a node with this identity key, valid from `from_s` on.
-pub(crate) fn leaf_since(
+/// Issues a certificate for a node with this identity key, valid from `from_s` on.
+pub(crate) fn leaf_valid_from(
     from_s: u64,
     identity: &symbolon_crypto::sign::VerifyingKey,
     token: &Token,
@@ -307,29 +310,30 @@ pub(crate) fn leaf_since(
 ) -> Result<tls::Identity, RunError> {
     let pkcs8 = tls_key.to_pkcs8_der().map_err(|_| RunError::BootKeys)?;
     let sign = |message: &[u8]| token.root.sign(&token.identity, message).ok();
-    let to_s = from_s.max(clocks::wall_ms() / 1000) + LEAF_S;
+    let to_s = from_s.max(clocks::wall_ms() / 1000) + CERTIFICATE_VALIDITY_S;
     Ok(tls::node_leaf(pkcs8.expose(), identity, &sign, from_s, to_s)?)
 }
 
-/// The socket that the node listens on. An earlier process may still be about to leave it.
+/// Binds the socket that the node listens on. Retries for a while, because an earlier process may still be exiting.
 async fn listen(config: &Config) -> Result<std::net::UdpSocket, RunError> {
-    let (address, begun) = (config.listen, Instant::now());
-    let mut told = false;
+    let (address, started) = (config.listen, Instant::now());
+    let mut has_warned = false;
     loop {
         match std::net::UdpSocket::bind(address) {
-            Err(reason) if reason.kind() == ErrorKind::AddrInUse && begun.elapsed() < LISTENS_WITHIN => {
-                if !std::mem::replace(&mut told, true) {
-                    tracing::warn!(%address, "another process listens there; waiting for its end");
+            Err(reason) if reason.kind() == ErrorKind::AddrInUse && started.elapsed() < BIND_TIMEOUT => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(%address, "another process listens there; waiting for it to exit");
                 }
-                tokio::time::sleep(LISTEN_AGAIN).await;
+                tokio::time::sleep(BIND_RETRY_DELAY).await;
             }
             bound => return bound.map_err(|reason| RunError::Listen { address, reason }),
         }
     }
 }
 
-/// The endpoint. Connection ids and stateless resets depend on keys that survive a restart, so the node then tells
-/// everyone at once that their connections are gone (RFC 9000, 10.3), instead of leaving them to time out.
+/// Creates the QUIC endpoint. Connection ids and stateless resets depend on keys that survive a restart, so a restarted
+/// node immediately notifies clients that their connections are gone (RFC 9000, 10.3), instead of leaving them to time
+/// out.
 pub(crate) fn endpoint(
     leaf: &tls::Identity,
     quic: &Secret<32>,
@@ -342,7 +346,7 @@ pub(crate) fn endpoint(
     let crypto = QuicServerConfig::try_from(crypto).map_err(|_| RunError::BootKeys)?;
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     server.transport_config(Arc::new(server::transport()));
-    server::bound_arrivals(&mut server);
+    server::limit_pending_connections(&mut server);
     let reset = own::sub_key(quic, "symbolon/v1/quic-reset", &[]);
     let reset = hmac::Key::new(hmac::HMAC_SHA256, reset.expose());
     let ids = own::sub_key(quic, "symbolon/v1/quic-ids", &[]);
@@ -387,15 +391,15 @@ fn peers(
     Ok((Arc::new(peers), refusals))
 }
 
-/// Boot statements with which other nodes refuse this boot.
+/// A channel of the boot statements with which other nodes reject this boot.
 type Refusals = mpsc::UnboundedReceiver<v1::BootKeys>;
 
-/// Valid signatures that are remembered and not checked again: those of commands under way, and of statements that
-/// nodes pass on.
+/// The number of valid signatures that are cached and not checked again: those of commands in progress, and of
+/// statements that nodes relay.
 const SIGNATURES_REMEMBERED: usize = 8192;
 
-/// What stays open while members follow one another.
-struct Site {
+/// The resources that stay open when a roster change replaces the member.
+struct NodeResources {
     config: Config,
     stop: Stop,
     unsealing: Arc<Unsealing>,
@@ -403,22 +407,22 @@ struct Site {
     leaf: tls::Identity,
     provider: Arc<Remembering<AwsLc>>,
     store: Arc<Store>,
-    /// The rosters that the cluster began with.
+    /// The roster chain that holds only the genesis roster.
     begun: Arc<Rosters>,
 }
 
-/// One member after the other: the next one begins when other nodes come into force.
-struct Turn {
+/// The inputs of one member. A new member starts whenever the cluster's nodes change.
+struct MemberSetup {
     rosters: Rosters,
     boot: Boot,
     legacy: Option<Legacy>,
 }
 
-/// Why a member ended.
-enum End {
+/// The reason why a member stopped.
+enum MemberExit {
     Stopped,
-    /// Other nodes are in force.
-    Succeeded(Box<Turn>),
+    /// The cluster's nodes have changed, and the next member starts with this setup.
+    Succeeded(Box<MemberSetup>),
 }
 
 /// Runs the node until it is told to stop.
@@ -427,10 +431,10 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     let known = match rosters::known(&config)? {
         Some(known) if known.newest().node(config.node).is_some() => Some(known),
         _ if config.cluster.is_some() => newcomer::join(&config, &stop).await?,
-        _ => return Err(RunError::OtherIdentity(config.node)),
+        _ => return Err(RunError::IdentityMismatch(config.node)),
     };
     let Some(known) = known else { return Ok(()) };
-    if let Some(warning) = looked_for_elsewhere(&config, known.newest()) {
+    if let Some(warning) = address_mismatch_warning(&config, known.newest()) {
         tracing::warn!("{warning}");
     }
     let unsealing = Arc::new(unsealing(&config, known.newest())?);
@@ -446,7 +450,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
             (unsealing.state_key().ok_or(TokenError::WrongToken)?, Some(socket))
         }
     };
-    if stop.is_ordered() {
+    if stop.is_requested() {
         return Ok(());
     }
     let quic = own::sub_key(&state_key, "symbolon/v1/quic", &[]);
@@ -476,7 +480,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         Some(socket) => socket,
         None => listen(&config).await?,
     };
-    let site = Site {
+    let site = NodeResources {
         endpoint: endpoint(&leaf, &quic, socket)?,
         provider: Arc::new(Remembering::new(AwsLc, SIGNATURES_REMEMBERED)),
         leaf,
@@ -486,32 +490,32 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
         store,
         begun,
     };
-    let mut turn = Turn {
+    let mut setup = MemberSetup {
         rosters,
         boot,
         legacy: None,
     };
     loop {
-        rosters::keep(&site.config.data, &turn.rosters)?;
-        match site.member(turn).await? {
-            End::Stopped => return Ok(()),
-            End::Succeeded(next) => turn = *next,
+        rosters::keep(&site.config.data, &setup.rosters)?;
+        match site.member(setup).await? {
+            MemberExit::Stopped => return Ok(()),
+            MemberExit::Succeeded(next) => setup = *next,
         }
     }
 }
 
-/// The newest rosters of those that this node keeps beside its store and in it.
-pub(crate) fn newest(store: &Store, begun: &Rosters, kept: Rosters) -> Result<Rosters, RunError> {
+/// Returns the newer of two roster chains: the one in the store, and the one from the roster file.
+pub(crate) fn newest(store: &Store, begun: &Rosters, from_file: Rosters) -> Result<Rosters, RunError> {
     let stored = known_rosters(store, begun)?;
-    let is_newer = stored.newest().version > kept.newest().version;
-    Ok(if is_newer { stored } else { kept })
+    let is_newer = stored.newest().version > from_file.newest().version;
+    Ok(if is_newer { stored } else { from_file })
 }
 
-impl Site {
-    /// Starts a member, and returns when it has ended.
-    async fn member(&self, turn: Turn) -> Result<End, RunError> {
+impl NodeResources {
+    /// Starts a member, and returns when it has stopped.
+    async fn member(&self, setup: MemberSetup) -> Result<MemberExit, RunError> {
         let (config, token) = (&self.config, self.unsealing.token());
-        let Turn { rosters, boot, legacy } = turn;
+        let MemberSetup { rosters, boot, legacy } = setup;
         let rosters = Arc::new(rosters);
         self.unsealing.show(&rosters);
         let roster = Arc::new(rosters.newest().clone());
@@ -520,13 +524,13 @@ impl Site {
         let fences = Arc::new(Fences::open(self.store.local(), &roster)?);
         let elsewhere = rosters::elsewhere(config, &roster)?;
         let (peers, refusals) = peers(&roster, &fences, &self.endpoint, &self.leaf, &boot.statement, elsewhere)?;
-        let own = roster.node(config.node).ok_or(RunError::OtherIdentity(config.node))?;
+        let own = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
         let info = token.root.info()?;
         let archive = config.archive.as_ref();
         let archive = archive
             .map(|archive| Archive::open(&archive.folder, archive.keep.time()))
             .transpose()?;
-        // Chain values begin with the genesis roster, whichever roster is in force.
+        // Chain values begin with the genesis roster, whichever roster is active.
         let consensus = Settings::new(config.node.into(), roster.cluster.0, self.begun.genesis().hash);
         let member = Member::start(Parts {
             begun: Arc::clone(&self.begun),
@@ -552,7 +556,7 @@ impl Site {
             }),
             unseal: Arc::clone(&self.unsealing) as _,
             restored_ms: backup::restored_ms(&config.data),
-            address: config.advertised(),
+            address: config.advertised_address(),
             observe: Box::new(|machine| Box::new(machine)),
             #[cfg(feature = "sabotage")]
             malice: symbolon_node_core::sabotage::Malice::chosen(),
@@ -560,13 +564,13 @@ impl Site {
         let server = Server {
             member: member.await?,
             peers,
-            guests: Guests::new(roster.nodes.len()),
+            inbound: InboundConnections::new(roster.nodes.len()),
             unsealing: Arc::clone(&self.unsealing),
         };
         self.serve(Arc::new(server), refusals).await
     }
 
-    async fn serve(&self, server: Arc<Server>, refusals: Refusals) -> Result<End, RunError> {
+    async fn serve(&self, server: Arc<Server>, refusals: Refusals) -> Result<MemberExit, RunError> {
         let (member, config) = (Arc::clone(&server.member), &self.config);
         let tasks = &member.tasks;
         tasks.spawn(server::serve(Arc::clone(&server), self.endpoint.clone()));
@@ -574,43 +578,44 @@ impl Site {
             tasks.spawn(http::serve(http::of_member(Arc::clone(&member)), http.listen));
         }
         tasks.spawn(copies::serve(Arc::clone(&member), config.data.clone()));
-        tasks.spawn(announce_standing(Arc::clone(&member)));
+        tasks.spawn(announce_state(Arc::clone(&member)));
         let (peers, genesis) = (Arc::clone(&server.peers), self.begun.genesis().hash);
         tasks.spawn(crate::missed_rosters::watch(Arc::clone(&member), peers, genesis));
         tracing::info!(node = member.node, boot = member.boot.signer.boot_counter, roster = member.roster.version, listen = %config.listen, token = member.token, group = tls::GROUP, "started");
         let token = Arc::clone(self.unsealing.token());
-        let back = token_probe::watch(Arc::clone(&member), token, config.token.patience());
-        let mut back_again = Ok(End::Stopped);
+        let token_recovered = token_probe::watch(Arc::clone(&member), token, config.token.patience());
+        let mut outcome = Ok(MemberExit::Stopped);
         tokio::select! {
-            () = self.stop.ordered() => {}
-            () = back => back_again = Err(RunError::TokenBack),
+            () = self.stop.requested() => {}
+            () = token_recovered => outcome = Err(RunError::TokenRecovered),
             ended = member.take_part(refusals) => match ended {
                 Err(StartError::Succeeded) => {
-                    tracing::warn!("other nodes are in force: this one goes on among them");
+                    tracing::warn!("the cluster's nodes have changed: this node continues with the new roster");
                     let (rosters, boot, legacy) = member.hand_over(&self.begun).await?;
-                    server.guests.part();
+                    server.inbound.close_all();
                     let legacy = Some(legacy);
-                    return Ok(End::Succeeded(Box::new(Turn { rosters, boot, legacy })));
+                    return Ok(MemberExit::Succeeded(Box::new(MemberSetup { rosters, boot, legacy })));
                 }
                 ended => ended?,
             },
         }
-        // A process that starts anew keeps its id, and a service manager would end it if it were stopping.
-        if back_again.is_ok() {
+        // A process that restarts itself keeps its id, and a service manager would kill it if it had reported that it
+        // is stopping.
+        if outcome.is_ok() {
             // There may be no service manager.
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         }
         tracing::info!("stopping");
         member.stop().await;
         self.endpoint.close(0_u32.into(), b"stopping");
-        // Lets the others hear of the close; one that does not answer learns it from a reset.
+        // This lets the others receive the close. A peer that does not answer learns of it from a reset.
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), self.endpoint.wait_idle()).await;
-        back_again
+        outcome
     }
 }
 
-/// Reports the standing to the service manager and in the log.
-async fn announce_standing(member: Arc<Member>) {
+/// Reports each change of the node's state to the service manager and in the log.
+async fn announce_state(member: Arc<Member>) {
     let mut standing = member.standing.subscribe();
     while standing.changed().await.is_ok() {
         let now = standing.borrow_and_update().clone();

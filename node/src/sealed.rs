@@ -1,4 +1,4 @@
-//! A sealed node, which waits for its operators: it listens, and answers only them.
+//! Runs a sealed node, which listens but answers only the operators who unseal it.
 
 use crate::config::Config;
 use crate::http;
@@ -21,16 +21,17 @@ use symbolon_wire::v1;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Simultaneous connections of clients that are not operators. The newest always gets a place, so that a flood keeps no
-/// operator out.
-const STRANGERS_MAX: usize = 256;
-/// Once the node is open, connections get this long to finish: the operator who opened it still needs the answer.
-const FINISH_WITHIN: Duration = Duration::from_millis(500);
-/// Time for sending the packets that close those connections.
-const CLOSE_WITHIN: Duration = Duration::from_millis(10);
+/// The maximum number of concurrent connections of clients that are not operators. The newest always gets a slot, so
+/// that a flood keeps no operator out.
+const UNREGISTERED_MAX: usize = 256;
+/// How long connections may take to finish once the node is unsealed. The operator who unsealed it still needs the
+/// response.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time allowed for sending the packets that close those connections.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// Waits until enough operators have given their parts; returns false if the node must stop instead. The open node goes
-/// on with `socket`.
+/// Waits until enough operators have given their parts. Returns false if the node must stop instead. The unsealed node
+/// continues to use `socket`.
 pub(crate) async fn wait(
     config: &Config,
     rosters: &Rosters,
@@ -54,38 +55,38 @@ pub(crate) async fn wait(
     };
     let hello = Bytes::from(hello.encode_to_vec());
     let health = config.http.as_ref().map(|http| {
-        let routes = http::of_waiting(config.node, "sealed", unsealing.sealed.subscribe());
+        let routes = http::waiting_routes(config.node, "sealed", unsealing.sealed.subscribe());
         tokio::spawn(http::serve(routes, http.listen))
     });
-    let strangers = Crowd::new(STRANGERS_MAX, STRANGERS_MAX);
+    let strangers = Crowd::new(UNREGISTERED_MAX, UNREGISTERED_MAX);
     let mut sealed = unsealing.sealed.subscribe();
-    let mut visits = JoinSet::new();
+    let mut connections = JoinSet::new();
     loop {
-        let waits = sealed.borrow_and_update().clone();
-        let Some(waits) = waits else { break };
-        tracing::warn!("sealed: {waits}: symbolon ceremony unseal");
+        let wait_reason = sealed.borrow_and_update().clone();
+        let Some(wait_reason) = wait_reason else { break };
+        tracing::warn!("sealed: {wait_reason}: symbolon ceremony unseal");
         // Reports the service as started: operators may take longer than a service manager waits. There may be none.
-        let status = format!("sealed: {waits}");
+        let status = format!("sealed: {wait_reason}");
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status), sd_notify::NotifyState::Ready]);
         loop {
             tokio::select! {
                 _ = sealed.changed() => break,
-                () = stop.ordered() => return Ok(false),
+                () = stop.requested() => return Ok(false),
                 // Frees finished tasks. A panic in one has been reported.
-                Some(_) = visits.join_next() => {}
+                Some(_) = connections.join_next() => {}
                 incoming = endpoint.accept() => if let Some(incoming) = incoming {
-                    let (held, wanted) = oneshot::channel();
-                    let (place, displaced) = strangers.enter(SlotOwner::at(incoming.remote_address().ip()), held);
+                    let (eviction_sender, evicted) = oneshot::channel();
+                    let (slot, displaced) = strangers.enter(SlotOwner::at(incoming.remote_address().ip()), eviction_sender);
                     if let Some(displaced) = displaced {
                         // It may have just ended.
                         let _ = displaced.send(());
                     }
-                    let visit = visit(incoming, place, Arc::clone(unsealing), hello.clone(), waits.clone());
-                    visits.spawn(async move {
+                    let serving = handle_connection(incoming, slot, Arc::clone(unsealing), hello.clone(), wait_reason.clone());
+                    connections.spawn(async move {
                         tokio::select! {
-                            () = visit => {}
-                            // If an operator gives the place back, nothing is sent here, and the connection stays.
-                            Ok(()) = wanted => {}
+                            () = serving => {}
+                            // If an operator releases the slot, nothing is sent here, and the connection stays open.
+                            Ok(()) = evicted => {}
                         }
                     });
                 },
@@ -97,20 +98,20 @@ pub(crate) async fn wait(
         // The port is free once the task has ended; its cancellation is expected.
         let _ = health.await;
     }
-    release_socket(endpoint, visits).await.map_err(RunError::Runtime)?;
+    release_socket(endpoint, connections).await.map_err(RunError::Runtime)?;
     Ok(true)
 }
 
-/// Ends the sealed node's connections, and stops reading from its socket.
+/// Closes the sealed node's connections, and stops reading from its socket.
 ///
 /// A client that connects meanwhile must reach the open node: its packets wait in the socket, or it sends them again. So
 /// the endpoint is not closed, because a closed endpoint refuses new connections.
-async fn release_socket(endpoint: Endpoint, mut visits: JoinSet<()>) -> std::io::Result<()> {
-    let finished = async { while visits.join_next().await.is_some() {} };
+async fn release_socket(endpoint: Endpoint, mut connections: JoinSet<()>) -> std::io::Result<()> {
+    let finished = async { while connections.join_next().await.is_some() {} };
     // Connections that take longer are closed when their tasks are dropped.
-    let _ = tokio::time::timeout(FINISH_WITHIN, finished).await;
-    visits.shutdown().await;
-    let _ = tokio::time::timeout(CLOSE_WITHIN, endpoint.wait_idle()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, finished).await;
+    connections.shutdown().await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     // The endpoint lives on while its connections drain, and would take packets that are meant for the open node. It
     // also keeps reading from its previous socket, so it has to be moved twice.
     for _ in 0..2 {
@@ -119,25 +120,25 @@ async fn release_socket(endpoint: Endpoint, mut visits: JoinSet<()>) -> std::io:
     Ok(())
 }
 
-async fn visit(
+async fn handle_connection(
     incoming: Incoming,
-    place: Admitted<oneshot::Sender<()>>,
+    slot: Admitted<oneshot::Sender<()>>,
     unsealing: Arc<Unsealing>,
     hello: Bytes,
-    waits: String,
+    wait_reason: String,
 ) {
     let Ok(connecting) = incoming.accept() else { return };
-    let Ok(Ok(connection)) = tokio::time::timeout(server::HANDSHAKE, connecting).await else {
+    let Ok(Ok(connection)) = tokio::time::timeout(server::HANDSHAKE_TIMEOUT, connecting).await else {
         return;
     };
     match server::shown_by(&connection) {
         Some((leaf, protocol)) if protocol == ALPN_UNSEAL => {
-            unseal::serve(&connection, &leaf.key, &unsealing, &hello, place, || None).await;
+            unseal::serve(&connection, &leaf.key, &unsealing, &hello, slot, || None).await;
         }
         // Clients show the reason to their users.
         _ => {
-            let waits = unsealing.no_room().unwrap_or(waits);
-            connection.close(CLOSED_SEALED.into(), waits.as_bytes());
+            let wait_reason = unsealing.low_disk_warning().unwrap_or(wait_reason);
+            connection.close(CLOSED_SEALED.into(), wait_reason.as_bytes());
         }
     }
 }

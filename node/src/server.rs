@@ -1,6 +1,6 @@
-//! The QUIC endpoint: accepts connections, introduces itself, reads one request a stream, sends the answer.
+//! The node's QUIC server. It accepts connections, introduces itself, and answers one request on each stream.
 
-use crate::connection_limits::Guests;
+use crate::connection_limits::InboundConnections;
 use crate::peers::Peers;
 use crate::streams::{self, ReceivedMessage};
 use crate::unseal::{self, Unsealing};
@@ -21,56 +21,58 @@ use symbolon_wire::tls::Leaf;
 use symbolon_wire::v1;
 use tokio::sync::oneshot;
 
-/// What all connections share.
+/// The state that all connections share.
 pub(crate) struct Server {
-    /// Answers.
+    /// The member that answers requests.
     pub(crate) member: Arc<Member>,
     /// The connections that this node has opened.
     pub(crate) peers: Arc<Peers>,
-    /// Those that others have.
-    pub(crate) guests: Guests,
-    /// What operators unseal.
+    /// The connections that others have opened to this node.
+    pub(crate) inbound: InboundConnections,
+    /// The unseal state, which answers operators' unseal requests.
     pub(crate) unsealing: Arc<Unsealing>,
 }
 
-/// Open connections past which a client must first prove its address (RFC 9000, 8.1.2).
-const UNPROVEN_MAX: usize = 64;
-/// Connections that may wait to be accepted; bytes that are buffered for one of them, and for all.
-const ARRIVALS_MAX: usize = 4_096;
-const ARRIVAL_BYTES: u64 = 16 * 1024;
-const ARRIVALS_BYTES: u64 = 8 * 1024 * 1024;
-/// Streams that one client may have open.
+/// The number of open connections above which a client must first validate its address (RFC 9000, 8.1.2).
+const ADDRESS_VALIDATION_THRESHOLD: usize = 64;
+/// The maximum number of connections that wait to be accepted, and the bytes that are buffered for one of them and for
+/// all.
+const PENDING_CONNECTIONS_MAX: usize = 4_096;
+const PENDING_BYTES_EACH: u64 = 16 * 1024;
+const PENDING_BYTES_TOTAL: u64 = 8 * 1024 * 1024;
+/// The maximum number of streams that one client may have open.
 const CLIENT_STREAMS: u32 = 256;
-/// Streams that a peer may have open: appends and forwarded commands.
+/// The maximum number of streams that a peer may have open, for appends and forwarded commands.
 const PEER_STREAMS: u32 = 4_096;
-/// Unread bytes on one client connection: bounds what streams with gaps can hold. Gaps cost more than their bytes,
-/// which quinn bounds: a stream in more than 1,024 pieces ends its connection.
+/// The receive window of a client connection, in bytes. It bounds what streams with gaps can hold. Gaps cost more than
+/// their bytes, which quinn bounds: a stream in more than 1,024 pieces closes its connection.
 const CLIENT_WINDOW: u32 = 1024 * 1024;
-/// The same for another node.
+/// The receive window of another node's connection, in bytes.
 pub(crate) const PEER_WINDOW: u32 = 16 * 1024 * 1024;
-/// The same for a key that nobody has registered, and the streams that it may have open.
-const STRANGER_WINDOW: u32 = 64 * 1024;
-const STRANGER_STREAMS: u32 = 4;
-/// Bytes on one connection that its client has not acknowledged.
+/// The receive window and the stream limit of a connection with an unregistered key.
+const UNREGISTERED_WINDOW: u32 = 64 * 1024;
+const UNREGISTERED_STREAMS: u32 = 4;
+/// The maximum number of unacknowledged bytes on one connection.
 const SEND_WINDOW: u64 = 4 * 1024 * 1024;
-/// A client must take a whole answer within this time; after that the answer is dropped, with the room that it took.
-const ANSWER: Duration = Duration::from_secs(30);
-/// The same for another node. It has room for the answer, so only a node that is gone or malicious takes longer.
-const PEER_ANSWER: Duration = Duration::from_secs(10);
-/// A handshake takes at most this long.
-pub(crate) const HANDSHAKE: Duration = Duration::from_secs(5);
+/// How long a client may take to read a whole response. After that, the response is dropped and its memory is released.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long another node may take to read a response. It has room for the response, so only a dead or malicious node
+/// takes longer.
+const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a handshake.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of a node's first message.
 const INTRODUCTION_BYTES_MAX: usize = 64 * 1024;
-/// A stranger's connection is closed after this long without a request.
-const STRANGER_IDLE: Duration = Duration::from_secs(10);
+/// How long an unregistered client's connection may be idle before it is closed.
+const UNREGISTERED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Transport settings of the endpoint. Every connection begins as a stranger's.
+/// Returns the endpoint's transport settings. Every connection starts with the limits of an unregistered client.
 pub(crate) fn transport() -> quinn::TransportConfig {
     let mut transport = quinn::TransportConfig::default();
     transport
-        .max_concurrent_bidi_streams(VarInt::from_u32(STRANGER_STREAMS))
+        .max_concurrent_bidi_streams(VarInt::from_u32(UNREGISTERED_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(1))
-        .receive_window(VarInt::from_u32(STRANGER_WINDOW))
+        .receive_window(VarInt::from_u32(UNREGISTERED_WINDOW))
         .stream_receive_window(VarInt::from_u32(1024 * 1024))
         .send_window(SEND_WINDOW)
         .datagram_receive_buffer_size(None)
@@ -79,29 +81,29 @@ pub(crate) fn transport() -> quinn::TransportConfig {
 }
 
 /// Bounds the memory of connections that are not accepted yet.
-pub(crate) fn bound_arrivals(server: &mut quinn::ServerConfig) {
+pub(crate) fn limit_pending_connections(server: &mut quinn::ServerConfig) {
     server
-        .max_incoming(ARRIVALS_MAX)
-        .incoming_buffer_size(ARRIVAL_BYTES)
-        .incoming_buffer_size_total(ARRIVALS_BYTES);
+        .max_incoming(PENDING_CONNECTIONS_MAX)
+        .incoming_buffer_size(PENDING_BYTES_EACH)
+        .incoming_buffer_size_total(PENDING_BYTES_TOTAL);
 }
 
-/// Accepts until the endpoint closes.
+/// Accepts connections until the endpoint closes.
 pub(crate) async fn serve(server: Arc<Server>, endpoint: Endpoint) {
     while let Some(incoming) = endpoint.accept().await {
         let open = endpoint.open_connections();
-        if open > UNPROVEN_MAX && !incoming.remote_address_validated() {
+        if open > ADDRESS_VALIDATION_THRESHOLD && !incoming.remote_address_validated() {
             // The client comes back with a token that proves its address.
             if let Err(unretried) = incoming.retry() {
                 unretried.into_incoming().refuse();
             }
             continue;
         }
-        if !server.guests.has_room(open) {
+        if !server.inbound.has_room(open) {
             incoming.ignore();
             continue;
         }
-        let handshake = server.guests.handshake(incoming.remote_address().ip());
+        let handshake = server.inbound.handshake(incoming.remote_address().ip());
         let server = Arc::clone(&server);
         tokio::spawn(async move {
             let open = &server.member.counters.connections;
@@ -112,15 +114,15 @@ pub(crate) async fn serve(server: Arc<Server>, endpoint: Endpoint) {
     }
 }
 
-/// The place of a handshake, and a receiver that completes when another handshake needs the place.
+/// The slot of a handshake, and a receiver that completes when another handshake evicts it.
 type Handshake = (Admitted<oneshot::Sender<()>>, oneshot::Receiver<()>);
 
-async fn connection(server: &Server, incoming: Incoming, (place, wanted): Handshake) {
+async fn connection(server: &Server, incoming: Incoming, (slot, evicted): Handshake) {
     let source = incoming.remote_address().ip();
     let Ok(connecting) = incoming.accept() else { return };
     let connected = tokio::select! {
-        connected = tokio::time::timeout(HANDSHAKE, connecting) => connected,
-        _ = wanted => return,
+        connected = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting) => connected,
+        _ = evicted => return,
     };
     let Ok(Ok(connection)) = connected else {
         tracing::debug!(%source, "a handshake failed");
@@ -130,54 +132,54 @@ async fn connection(server: &Server, incoming: Incoming, (place, wanted): Handsh
         return connection.close(2_u32.into(), b"certificate");
     };
     if protocol == ALPN_PEER {
-        drop(place);
+        drop(slot);
         return serve_peer(server, &connection, &leaf).await;
     }
     if protocol == ALPN_UNSEAL {
         let member = &server.member;
         let operators = || Some(member.shown.load().operators(&member.roster));
         let unsealing = &server.unsealing;
-        return unseal::serve(&connection, &leaf.key, unsealing, &member.hello, place, operators).await;
+        return unseal::serve(&connection, &leaf.key, unsealing, &member.hello, slot, operators).await;
     }
     let client = Client::new(leaf.key.fingerprint(), source);
-    let seat = seat(server, &connection, &client);
-    drop(place);
-    serve_client(server, &connection, client, seat).await;
+    let client_slot = client_slot(server, &connection, &client);
+    drop(slot);
+    serve_client(server, &connection, client, client_slot).await;
 }
 
-/// The place of a client's connection: a stranger's until its key is registered. Registered keys have places of their
-/// own, so that a flood of strangers does not keep them out.
-struct Seat {
+/// The slot of a client's connection, which is in the pool of unregistered clients until its key is registered.
+/// Registered keys have their own pool, so that a flood of unregistered clients does not keep them out.
+struct ClientSlot {
     stranger: bool,
-    _place: Admitted<Connection>,
+    _slot: Admitted<Connection>,
 }
 
-fn seat(server: &Server, connection: &Connection, client: &Client) -> Seat {
+fn client_slot(server: &Server, connection: &Connection, client: &Client) -> ClientSlot {
     if !is_registered(&server.member, client) {
-        return Seat {
+        return ClientSlot {
             stranger: true,
-            _place: server.guests.stranger(client.source, connection),
+            _slot: server.inbound.stranger(client.source, connection),
         };
     }
     connection.set_receive_window(VarInt::from_u32(CLIENT_WINDOW));
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(CLIENT_STREAMS));
-    Seat {
+    ClientSlot {
         stranger: false,
-        _place: server.guests.client(client.key, connection),
+        _slot: server.inbound.client(client.key, connection),
     }
 }
 
-/// Answers a client's requests. Until its key is registered it is a stranger and gets little room.
-async fn serve_client(server: &Server, connection: &Connection, client: Client, mut seat: Seat) {
+/// Answers a client's requests. The client has low limits until its key is registered.
+async fn serve_client(server: &Server, connection: &Connection, client: Client, mut client_slot: ClientSlot) {
     let member = &server.member;
     if introduce(&member.hello, connection).await.is_none() {
         return;
     }
     loop {
-        greet(server, connection, &client, &mut seat);
+        upgrade_if_registered(server, connection, &client, &mut client_slot);
         let accepting = connection.accept_bi();
-        let accepted = if seat.stranger {
-            match tokio::time::timeout(STRANGER_IDLE, accepting).await {
+        let accepted = if client_slot.stranger {
+            match tokio::time::timeout(UNREGISTERED_IDLE_TIMEOUT, accepting).await {
                 Ok(accepted) => accepted,
                 Err(_) => return connection.close(5_u32.into(), b"idle, by a key that nobody has registered"),
             }
@@ -186,27 +188,27 @@ async fn serve_client(server: &Server, connection: &Connection, client: Client, 
         };
         let Ok((send, receive)) = accepted else { return };
         // Checked again: the key may have been registered while the client was silent.
-        greet(server, connection, &client, &mut seat);
-        let (budgets, bytes_max) = match seat.stranger {
+        upgrade_if_registered(server, connection, &client, &mut client_slot);
+        let (budgets, bytes_max) = match client_slot.stranger {
             false => (member.intake.of_client(&client.room), REQUEST_BYTES_MAX),
             true => (member.intake.of_strangers(), STRANGER_REQUEST_BYTES_MAX),
         };
         let (member, client) = (Arc::clone(member), client.clone());
-        let (stranger, streams) = (seat.stranger, (send, receive));
+        let (stranger, streams) = (client_slot.stranger, (send, receive));
         tokio::spawn(async move {
             request(&member, client, stranger, (&budgets, bytes_max), streams).await;
         });
     }
 }
 
-/// Gives a client its room as soon as its key is registered.
-fn greet(server: &Server, connection: &Connection, client: &Client, seat: &mut Seat) {
-    if seat.stranger && is_registered(&server.member, client) {
-        *seat = self::seat(server, connection, client);
+/// Raises a client's limits as soon as its key is registered.
+fn upgrade_if_registered(server: &Server, connection: &Connection, client: &Client, client_slot: &mut ClientSlot) {
+    if client_slot.stranger && is_registered(&server.member, client) {
+        *client_slot = self::client_slot(server, connection, client);
     }
 }
 
-/// The certificate of the connection, and the protocol that it speaks.
+/// Returns the other end's certificate, and the negotiated protocol.
 pub(crate) fn shown_by(connection: &Connection) -> Option<(Leaf, Vec<u8>)> {
     let certificates = connection.peer_identity()?;
     let certificates = certificates
@@ -220,16 +222,17 @@ pub(crate) fn shown_by(connection: &Connection) -> Option<(Leaf, Vec<u8>)> {
     Some((leaf, data.protocol?))
 }
 
-/// The first message on every connection: roster chain and boot statement. `None` if the peer does not take it.
+/// Sends the first message of every connection: the roster chain and the boot statement. Returns `None` if the peer
+/// does not accept it.
 pub(crate) async fn introduce(hello: &Bytes, connection: &Connection) -> Option<()> {
-    let saying = async {
+    let sending = async {
         let mut send = connection.open_uni().await.ok()?;
         send.write_chunk(hello.clone()).await.ok()?;
-        // A stream that the peer has already closed needs no end.
+        // A stream that the peer has already closed does not need to be finished.
         let _ = send.finish();
         Some(())
     };
-    tokio::time::timeout(HANDSHAKE, saying).await.ok()?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, sending).await.ok()?
 }
 
 async fn request(
@@ -241,7 +244,7 @@ async fn request(
 ) {
     count(&member.counters.requests);
     // `_large` lives until the client has taken the answer.
-    let (frame, _large) = match streams::whole(&mut receive, bytes_max, budgets).await {
+    let (frame, _large) = match streams::read_message(&mut receive, bytes_max, budgets).await {
         Ok(ReceivedMessage { bytes, held }) => {
             let gone = send.stopped();
             let answered = requests::answer(member, client, stranger, bytes, gone).await;
@@ -252,19 +255,19 @@ async fn request(
             }
         }
         Err(NotArrived::Gone) => return,
-        Err(refused) => (failed(not_arrived(member, refused, bytes_max)), None),
+        Err(refused) => (failed(receive_error(member, refused, bytes_max)), None),
     };
-    // A client that has gone is no error.
-    match tokio::time::timeout(ANSWER, send.write_all(frame.as_ref())).await {
+    // A client that has disconnected is not an error.
+    match tokio::time::timeout(RESPONSE_TIMEOUT, send.write_all(frame.as_ref())).await {
         Ok(Ok(())) => drop(send.finish()),
         Ok(Err(_)) => {}
         Err(_) => drop(send.reset(1_u32.into())),
     }
 }
 
-/// The error for a request that did not arrive.
-fn not_arrived(member: &Member, refused: NotArrived, bytes_max: usize) -> v1::Error {
-    match refused {
+/// Returns the error for a request that could not be received.
+fn receive_error(member: &Member, cause: NotArrived, bytes_max: usize) -> v1::Error {
+    match cause {
         NotArrived::TooLarge if bytes_max < REQUEST_BYTES_MAX => error(
             Code::UnknownKey,
             format!("the connection's key belongs to no live principal, and may send at most {bytes_max} bytes"),
@@ -277,7 +280,7 @@ fn not_arrived(member: &Member, refused: NotArrived, bytes_max: usize) -> v1::Er
         }
         NotArrived::Late => error(
             Code::Timeout,
-            "the request did not arrive whole in time",
+            "the request was not received completely in time",
             "send it again",
         ),
         NotArrived::Full | NotArrived::Gone => error(
@@ -288,9 +291,9 @@ fn not_arrived(member: &Member, refused: NotArrived, bytes_max: usize) -> v1::Er
     }
 }
 
-/// Serves a connection that speaks the peers' protocol. The peer must first identify itself by a boot statement whose
-/// TLS key is the connection's and whose identity key issued the certificate. A connection with a node's certificate
-/// takes one of that node's places, not a stranger's, so that a node that comes back during a flood is let in.
+/// Serves a connection that speaks the peer protocol. The peer must first identify itself by a boot statement whose TLS
+/// key is the connection's and whose identity key issued the certificate. A connection with a node's certificate takes
+/// one of that node's slots, so that a node that comes back during a flood of unregistered clients is let in.
 async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     let member = &server.member;
     let certified = |identity| leaf.issued_by(identity, member.provider.as_ref()).is_ok();
@@ -303,7 +306,7 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
         server.peers.note_unknown_peer(connection.remote_address());
         return refuse();
     };
-    let _place = server.guests.peer(claimed, connection);
+    let _slot = server.inbound.peer(claimed, connection);
     let Some((node, statement, budgets)) = introduced(member, connection, leaf, claimed).await else {
         server.peers.may_be_at(claimed, connection.remote_address());
         return refuse();
@@ -330,10 +333,10 @@ async fn introduced(
     certified: u16,
 ) -> Option<(u16, v1::BootKeys, Budgets)> {
     introduce(&member.hello, connection).await?;
-    let first = tokio::time::timeout(HANDSHAKE, connection.accept_bi()).await.ok()?;
+    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.accept_bi()).await.ok()?;
     let (mut send, mut receive) = first.ok()?;
     let strangers = member.intake.of_strangers();
-    let arrived = streams::whole(&mut receive, INTRODUCTION_BYTES_MAX, &strangers).await;
+    let arrived = streams::read_message(&mut receive, INTRODUCTION_BYTES_MAX, &strangers).await;
     let request: v1::PeerRequest = decode(arrived.ok()?.bytes, INTRODUCTION_BYTES_MAX).ok()?;
     match peer_requests::introduced(member, certified, &leaf.key, &request) {
         Ok(statement) => {
@@ -345,7 +348,7 @@ async fn introduced(
             send.write_all(&refusal).await.ok()?;
             send.finish().ok()?;
             // Lets the peer read the reason before the connection ends.
-            let _ = tokio::time::timeout(HANDSHAKE, send.stopped()).await;
+            let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, send.stopped()).await;
             None
         }
         Err(NotIntroduced::Stranger) => None,
@@ -360,7 +363,7 @@ async fn peer_request(
     mut receive: RecvStream,
 ) {
     // `held` lives as long as the message is processed.
-    let ReceivedMessage { bytes, held: _held } = match streams::whole(&mut receive, PEER_FRAME_BYTES_MAX, budgets).await
+    let ReceivedMessage { bytes, held: _held } = match streams::read_message(&mut receive, PEER_FRAME_BYTES_MAX, budgets).await
     {
         Ok(arrived) => arrived,
         Err(NotArrived::TooLarge) => {
@@ -372,8 +375,8 @@ async fn peer_request(
     let Some(frame) = peer_requests::answer(member, (node, statement), bytes).await else {
         return;
     };
-    // A node that has gone is no error, and no reason to wait.
-    match tokio::time::timeout(PEER_ANSWER, send.write_all(&frame)).await {
+    // A node that has disconnected is not an error, and no reason to wait.
+    match tokio::time::timeout(PEER_RESPONSE_TIMEOUT, send.write_all(&frame)).await {
         Ok(Ok(())) => drop(send.finish()),
         Ok(Err(_)) => {}
         Err(_) => drop(send.reset(1_u32.into())),

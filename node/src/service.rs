@@ -1,5 +1,5 @@
-//! Commands of a node that root types run as the service does: as its user, and with the PIN that systemd keeps
-//! encrypted for it. Otherwise root would leave files that the service cannot read.
+//! Runs the node commands that root types in the same way as the service: as its user, and with the PIN that systemd
+//! stores encrypted for it. Otherwise root would leave files that the service cannot read.
 
 use crate::backup::archive;
 use crate::config::{Config, TokenConfig};
@@ -13,17 +13,17 @@ use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
 use zeroize::Zeroizing;
 
-/// Where the unit gets the PIN from (node/deploy/symbolon-node.service).
+/// The encrypted credential from which the unit gets the PIN (node/deploy/symbolon-node.service).
 pub(crate) const CREDENTIAL: &str = "/etc/credstore.encrypted/symbolon-node.pin";
-/// The user of the unit.
+/// The user that the systemd unit runs as.
 pub(crate) const USER: &str = "symbolon";
-/// In memory: gone after a reboot, however this process ends.
-const RUN: &str = "/run";
+/// The directory for the decrypted PIN. It is in memory, so it is empty after a reboot, however this process exits.
+const RUNTIME_DIR: &str = "/run";
 
-/// Why a command did not run as the service.
+/// An error in running a command as the service.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
-    /// There is no such user.
+    /// The service's user does not exist.
     #[error(
         "there is no user {USER}; the Debian package brings it, or: useradd --system --no-create-home --shell /usr/sbin/nologin {USER}"
     )]
@@ -31,17 +31,17 @@ pub(crate) enum ServiceError {
     /// systemd failed to decrypt or encrypt the PIN.
     #[error("systemd-creds {verb} does not work for {CREDENTIAL}: {reason}")]
     Credential {
-        /// `encrypt` or `decrypt`.
+        /// The subcommand: `encrypt` or `decrypt`.
         verb: &'static str,
-        /// What it says.
+        /// The error message of `systemd-creds`.
         reason: String,
     },
-    /// A file, or the program itself.
+    /// A file cannot be accessed, or the program cannot be started.
     #[error("{}: {reason}", path.display())]
     File {
-        /// Its path.
+        /// The path of the file or program.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     /// The command failed, and has printed why.
@@ -50,8 +50,8 @@ pub(crate) enum ServiceError {
 }
 
 impl ServiceError {
-    /// The command's own exit code, if it has printed why it failed.
-    pub(crate) fn told(&self) -> Option<ExitCode> {
+    /// Returns the command's own exit code, if it has already printed why it failed.
+    pub(crate) fn exit_code(&self) -> Option<ExitCode> {
         match self {
             Self::Failed(code) => Some(ExitCode::from(*code)),
             _ => None,
@@ -59,13 +59,13 @@ impl ServiceError {
     }
 }
 
-/// Whether a command that needs the token has to run as the service.
+/// Returns whether a command that needs the HSM token has to run as the service.
 pub(crate) fn is_needed(config: &Config) -> bool {
-    let kept = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
-    kept && geteuid().is_root() && std::env::var_os("CREDENTIALS_DIRECTORY").is_none() && Path::new(CREDENTIAL).exists()
+    let uses_credential = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
+    uses_credential && geteuid().is_root() && std::env::var_os("CREDENTIALS_DIRECTORY").is_none() && Path::new(CREDENTIAL).exists()
 }
 
-/// The user and group of the service: those that its data belongs to.
+/// Returns the service's user and group, which are the owners of its data directory.
 pub(crate) fn owner(config: &Config) -> Result<(Uid, Gid), ServiceError> {
     if let Ok(data) = std::fs::metadata(&config.data) {
         return Ok((data.uid().into(), data.gid().into()));
@@ -74,15 +74,15 @@ pub(crate) fn owner(config: &Config) -> Result<(Uid, Gid), ServiceError> {
     Ok((user.uid, user.gid))
 }
 
-/// Runs this program with other arguments as the service; gives it `input` and returns what it prints.
+/// Runs this program as the service with other arguments. Writes `input` to it and returns its output.
 pub(crate) fn run(
     (config, path): (&Config, &Path),
     arguments: &[&OsStr],
     input: &[u8],
 ) -> Result<Vec<u8>, ServiceError> {
     let (mut command, _folder) = command(config, path)?;
-    let done = talk(command.args(arguments), input).map_err(not_started)?;
-    ended(done.status).map(|()| done.stdout)
+    let output = run_with_input(command.args(arguments), input).map_err(spawn_error)?;
+    check_exit_status(output.status).map(|()| output.stdout)
 }
 
 /// Runs `verb` as the service on a backup, which only root may be able to read.
@@ -97,25 +97,25 @@ pub(crate) fn hand_over((config, path): (&Config, &Path), verb: &str, backup: &P
         if backup != Path::new("-") {
             command.stdin(std::fs::File::open(backup).map_err(failed)?);
         }
-        return ended(command.status().map_err(not_started)?);
+        return check_exit_status(command.status().map_err(spawn_error)?);
     }
-    let mut child = command.stdin(Stdio::piped()).spawn().map_err(not_started)?;
+    let mut child = command.stdin(Stdio::piped()).spawn().map_err(spawn_error)?;
     let sent = child.stdin.take().map_or(Ok(()), |stdin| archive(backup, stdin));
     // If the command fails early, its own error says more.
-    ended(child.wait().map_err(not_started)?)?;
+    check_exit_status(child.wait().map_err(spawn_error)?)?;
     sent.map_err(failed)
 }
 
-/// This program as the service starts it, and the folder with its PIN.
-fn command(config: &Config, path: &Path) -> Result<(Command, Folder), ServiceError> {
+/// Returns a command that runs this program as the service does, and the directory with its PIN.
+fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirectory), ServiceError> {
     let (user, group) = owner(config)?;
-    give(&config.data, (user, group))?;
-    let pin = creds("decrypt", &["--name=pin", CREDENTIAL, "-"], &[])?;
-    let folder = Folder::make(user, group, &pin).map_err(|reason| ServiceError::File {
-        path: RUN.into(),
+    create_owned_directory(&config.data, (user, group))?;
+    let pin = systemd_creds("decrypt", &["--name=pin", CREDENTIAL, "-"], &[])?;
+    let folder = CredentialsDirectory::make(user, group, &pin).map_err(|reason| ServiceError::File {
+        path: RUNTIME_DIR.into(),
         reason,
     })?;
-    let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
+    let mut command = Command::new(std::env::current_exe().map_err(spawn_error)?);
     command
         .env("CREDENTIALS_DIRECTORY", &folder.0)
         .uid(user.into())
@@ -127,14 +127,14 @@ fn command(config: &Config, path: &Path) -> Result<(Command, Folder), ServiceErr
     Ok((command, folder))
 }
 
-fn not_started(reason: std::io::Error) -> ServiceError {
+fn spawn_error(reason: std::io::Error) -> ServiceError {
     ServiceError::File {
         path: "symbolon-node".into(),
         reason,
     }
 }
 
-fn ended(status: ExitStatus) -> Result<(), ServiceError> {
+fn check_exit_status(status: ExitStatus) -> Result<(), ServiceError> {
     match status.code() {
         Some(0) => Ok(()),
         code => Err(ServiceError::Failed(
@@ -143,42 +143,42 @@ fn ended(status: ExitStatus) -> Result<(), ServiceError> {
     }
 }
 
-/// Creates a folder that only the service can use, or gives it an existing one.
-pub(crate) fn give(folder: &Path, (user, group): (Uid, Gid)) -> Result<(), ServiceError> {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    let given = made.and_then(|()| Ok(chown(folder, Some(user), Some(group))?));
-    given.map_err(|reason| ServiceError::File {
+/// Creates a directory that only the service can use, or makes the service the owner of an existing one.
+pub(crate) fn create_owned_directory(folder: &Path, (user, group): (Uid, Gid)) -> Result<(), ServiceError> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let owned = created.and_then(|()| Ok(chown(folder, Some(user), Some(group))?));
+    owned.map_err(|reason| ServiceError::File {
         path: folder.to_owned(),
         reason,
     })
 }
 
 /// Stores a new PIN for the service.
-pub(crate) fn keep_pin(pin: &[u8]) -> Result<(), ServiceError> {
+pub(crate) fn store_pin(pin: &[u8]) -> Result<(), ServiceError> {
     let folder = Path::new(CREDENTIAL).parent().unwrap_or(Path::new("/"));
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    made.map_err(|reason| ServiceError::File {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|reason| ServiceError::File {
         path: folder.to_owned(),
         reason,
     })?;
     // Bound to the machine's TPM, and to none of its registers: firmware updates change them.
     let arguments = ["--name=pin", "--tpm2-pcrs=", "-", CREDENTIAL];
-    creds("encrypt", &arguments, pin).map(drop)
+    systemd_creds("encrypt", &arguments, pin).map(drop)
 }
 
-fn creds(verb: &'static str, arguments: &[&str], input: &[u8]) -> Result<Zeroizing<Vec<u8>>, ServiceError> {
+fn systemd_creds(verb: &'static str, arguments: &[&str], input: &[u8]) -> Result<Zeroizing<Vec<u8>>, ServiceError> {
     let refused = |reason| ServiceError::Credential { verb, reason };
     let mut command = Command::new("systemd-creds");
     command.arg(verb).args(arguments).stderr(Stdio::piped());
-    let done = talk(&mut command, input).map_err(|reason| refused(reason.to_string()))?;
-    let stdout = Zeroizing::new(done.stdout);
-    match done.status.success() {
+    let output = run_with_input(&mut command, input).map_err(|reason| refused(reason.to_string()))?;
+    let stdout = Zeroizing::new(output.stdout);
+    match output.status.success() {
         true => Ok(stdout),
-        false => Err(refused(String::from_utf8_lossy(&done.stderr).trim().to_owned())),
+        false => Err(refused(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
     }
 }
 
-fn talk(command: &mut Command, input: &[u8]) -> std::io::Result<std::process::Output> {
+fn run_with_input(command: &mut Command, input: &[u8]) -> std::io::Result<std::process::Output> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         // A program that fails early reads nothing; its own error says more.
@@ -187,12 +187,12 @@ fn talk(command: &mut Command, input: &[u8]) -> std::io::Result<std::process::Ou
     child.wait_with_output()
 }
 
-/// The PIN as systemd gives it to the unit: a file in a folder of its own, which is removed on drop.
-struct Folder(PathBuf);
+/// A temporary directory that holds the PIN as systemd would pass it to the unit. It is removed on drop.
+struct CredentialsDirectory(PathBuf);
 
-impl Folder {
+impl CredentialsDirectory {
     fn make(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
-        let folder = Self(PathBuf::from(format!("{RUN}/symbolon-node.{}", std::process::id())));
+        let folder = Self(PathBuf::from(format!("{RUNTIME_DIR}/symbolon-node.{}", std::process::id())));
         std::fs::DirBuilder::new().mode(0o700).create(&folder.0)?;
         let path = folder.0.join("pin");
         let mut options = std::fs::OpenOptions::new();
@@ -209,7 +209,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for CredentialsDirectory {
     fn drop(&mut self) {
         if let Err(reason) = std::fs::remove_dir_all(&self.0) {
             eprintln!("warning: {} is still there: {reason}", self.0.display());

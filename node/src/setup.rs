@@ -1,4 +1,5 @@
-//! `symbolon-node setup`: all that a new node with SoftHSM needs before its cluster is created, or takes it in, in one command.
+//! `symbolon-node setup`, which prepares everything that a new node with SoftHSM needs before it founds or joins a
+//! cluster.
 
 use crate::config::{Config, ConfigError};
 use crate::service::{self, ServiceError};
@@ -8,9 +9,9 @@ use std::path::{Path, PathBuf};
 use symbolon_hsm::softhsm;
 use zeroize::Zeroizing;
 
-/// SoftHSM's tokens, where the unit lets the service write (node/deploy/symbolon-node.service).
-const TOKENS: &str = "/srv/symbolon-token";
-const DATA: &str = "/var/lib/symbolon";
+/// The directory of SoftHSM's tokens, to which the unit lets the service write (node/deploy/symbolon-node.service).
+const TOKEN_DIR: &str = "/srv/symbolon-token";
+const DATA_DIR: &str = "/var/lib/symbolon";
 const PIN_BYTES: usize = 24;
 
 /// What makes this node another one than its neighbours.
@@ -33,27 +34,27 @@ pub(crate) struct Setup {
     config: PathBuf,
 }
 
-/// Why a node was not set up.
+/// An error in setting up a node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SetupError {
-    /// Only root may write there.
+    /// The command was not run as root.
     #[error("setup writes to /etc and /var: run it as root")]
     NotRoot,
     /// The address has no port.
     #[error("--address {0}: write it as HOST:PORT, such as node-1.example.org:7601")]
     Address(String),
-    /// Another node's configuration.
-    #[error("{} is of node {found} already; remove it to set up another one", path.display())]
+    /// The existing configuration belongs to another node.
+    #[error("{} already belongs to node {found}; remove it to set up another one", path.display())]
     OtherNode {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
-        /// The node that it belongs to.
+        /// The index of the node that the file belongs to.
         found: u16,
     },
     /// An earlier run wrote another region or address.
     #[error("{} has another region, address or cluster; correct it there, or remove it, then run setup again", path.display())]
     Differs {
-        /// The file.
+        /// The configuration file.
         path: PathBuf,
     },
     /// SoftHSM is missing.
@@ -61,14 +62,14 @@ pub(crate) enum SetupError {
     SoftHsm(#[from] softhsm::NotInstalled),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The service's user or PIN.
+    /// The service's user or PIN cannot be set up.
     #[error(transparent)]
     Service(#[from] ServiceError),
     #[error("{}: {reason}", path.display())]
     File {
-        /// Its path.
+        /// The file that could not be written.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     /// The operating system gave no randomness.
@@ -76,8 +77,8 @@ pub(crate) enum SetupError {
     Randomness(#[from] getrandom::Error),
 }
 
-/// Writes what is missing, makes the keys, and returns the node's public entry. A second run goes on where the first
-/// one stopped.
+/// Writes the missing files, generates the keys, and returns the node's public entry. A second run continues where the
+/// first one stopped.
 pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
     if !geteuid().is_root() {
         return Err(SetupError::NotRoot);
@@ -91,7 +92,7 @@ pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
     })?;
     write_new(
         &folder.join("softhsm2.conf"),
-        &softhsm::configuration(Path::new(TOKENS)),
+        &softhsm::configuration(Path::new(TOKEN_DIR)),
     )?;
     let text = setup.text(&module)?;
     Config::parse(path, &text)?;
@@ -103,14 +104,14 @@ pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
             found: config.node,
         });
     }
-    if config.region != setup.region || config.advertised() != setup.address || config.cluster != setup.cluster {
+    if config.region != setup.region || config.advertised_address() != setup.address || config.cluster != setup.cluster {
         return Err(SetupError::Differs { path: path.clone() });
     }
-    service::give(Path::new(TOKENS), service::owner(&config)?)?;
+    service::create_owned_directory(Path::new(TOKEN_DIR), service::owner(&config)?)?;
     if !Path::new(service::CREDENTIAL).exists() {
         let mut random = Zeroizing::new([0; PIN_BYTES]);
         getrandom::fill(random.as_mut_slice())?;
-        service::keep_pin(Zeroizing::new(hex::encode(*random)).as_bytes())?;
+        service::store_pin(Zeroizing::new(hex::encode(*random)).as_bytes())?;
     }
     let arguments = ["prepare", "--new-token", "--out", "-", "--config"].map(OsStr::new);
     let arguments: Vec<&OsStr> = arguments.into_iter().chain([path.as_os_str()]).collect();
@@ -134,7 +135,7 @@ impl Setup {
         let parts = parts.filter(|(host, _)| !host.is_empty() && !host.contains('/'));
         let port = parts.and_then(|(_, port)| port.parse::<u16>().ok());
         let port = port.ok_or_else(|| SetupError::Address(self.address.clone()))?;
-        let of_cluster = match &self.cluster {
+        let cluster_setting = match &self.cluster {
             Some(cluster) => format!("cluster = {cluster:?}"),
             None => format!("genesis = {:?}", self.config.with_file_name("genesis.roster")),
         };
@@ -144,8 +145,8 @@ impl Setup {
              region = {:?}\n\
              address = {:?}\n\
              listen = \"0.0.0.0:{port}\"\n\
-             data = {DATA:?}\n\
-             {of_cluster}\n\n\
+             data = {DATA_DIR:?}\n\
+             {cluster_setting}\n\n\
              [token]\n\
              kind = \"pkcs11\"\n\
              module = {module:?}\n\
@@ -181,7 +182,7 @@ mod tests {
         let joining = Config::read(&setup.config).unwrap();
         assert_eq!((joining.cluster, joining.genesis), (Some(cluster), None));
         assert_eq!(
-            (config.listen.port(), config.advertised()),
+            (config.listen.port(), config.advertised_address()),
             (7700, setup.address.clone())
         );
         setup.address = "node-2".to_owned();

@@ -1,4 +1,4 @@
-//! The order to stop: SIGTERM or SIGINT. It counts whatever the node is doing when it comes.
+//! Handles the shutdown request, SIGTERM or SIGINT, whatever the node is doing when it arrives.
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::sync::Arc;
@@ -6,57 +6,58 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the flag that the signals set is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A node that starts may wait for its token or disk. If it has not noticed the order by then, the process ends.
-const NOTICED_WITHIN: Duration = Duration::from_secs(5);
+/// How often the flag that the signals set is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the node may take to notice the request before the process exits anyway. A starting node may be waiting for
+/// its token or disk.
+const FORCED_EXIT_DELAY: Duration = Duration::from_secs(5);
 
-/// Tells whether the order has come. Clones share it.
+/// A handle that reports whether shutdown has been requested. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Stop {
-    ordered: Arc<AtomicBool>,
+    requested: Arc<AtomicBool>,
     noticed: Arc<AtomicBool>,
-    told: watch::Sender<bool>,
+    notifier: watch::Sender<bool>,
 }
 
 impl Stop {
-    /// Takes signals from now on.
+    /// Installs the signal handlers.
     pub(crate) fn listen() -> std::io::Result<Self> {
-        let ordered = Arc::new(AtomicBool::new(false));
+        let requested = Arc::new(AtomicBool::new(false));
         for signal in [SIGTERM, SIGINT] {
-            signal_hook::flag::register(signal, Arc::clone(&ordered))?;
+            signal_hook::flag::register(signal, Arc::clone(&requested))?;
         }
         Ok(Self {
-            ordered,
+            requested,
             noticed: Arc::default(),
-            told: watch::Sender::default(),
+            notifier: watch::Sender::default(),
         })
     }
 
-    /// Wakes those that wait, and ends a process that nobody stops.
+    /// Waits for a signal and wakes the waiting tasks. Exits the process if no task notices the request.
     pub(crate) async fn watch(self) {
-        while !self.ordered.load(Ordering::Relaxed) {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while !self.requested.load(Ordering::Relaxed) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.told.send_replace(true);
-        tokio::time::sleep(NOTICED_WITHIN).await;
+        self.notifier.send_replace(true);
+        tokio::time::sleep(FORCED_EXIT_DELAY).await;
         if !self.noticed.load(Ordering::Relaxed) {
             tracing::warn!("stopped while starting");
             std::process::exit(0);
         }
     }
 
-    /// Returns once the order has come.
-    pub(crate) async fn ordered(&self) {
+    /// Waits until shutdown is requested.
+    pub(crate) async fn requested(&self) {
         // The channel never closes: this holds its sender.
-        let _ = self.told.subscribe().wait_for(|ordered| *ordered).await;
+        let _ = self.notifier.subscribe().wait_for(|requested| *requested).await;
         self.noticed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it has come.
-    pub(crate) fn is_ordered(&self) -> bool {
-        let ordered = self.ordered.load(Ordering::Relaxed);
-        self.noticed.fetch_or(ordered, Ordering::Relaxed);
-        ordered
+    /// Returns whether shutdown has been requested.
+    pub(crate) fn is_requested(&self) -> bool {
+        let requested = self.requested.load(Ordering::Relaxed);
+        self.noticed.fetch_or(requested, Ordering::Relaxed);
+        requested
     }
 }

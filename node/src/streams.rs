@@ -6,23 +6,23 @@ use std::time::Duration;
 use symbolon_node_core::message_memory::{Budgets, NotArrived};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// A request must arrive whole within this time.
-const REQUEST: Duration = Duration::from_secs(10);
+/// The time within which a whole request must arrive.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A message that has arrived whole.
+/// A message that has been received completely.
 pub(crate) struct ReceivedMessage {
     pub(crate) bytes: Bytes,
-    /// Its part of the budget, held while the message is processed.
+    /// The message's share of the memory budget, which is held while the message is processed.
     pub(crate) held: Vec<OwnedSemaphorePermit>,
 }
 
 /// Reads a stream to its end.
-pub(crate) async fn whole(
+pub(crate) async fn read_message(
     receive: &mut RecvStream,
     bytes_max: usize,
     budgets: &Budgets,
 ) -> Result<ReceivedMessage, NotArrived> {
-    let reading = tokio::time::timeout(REQUEST, read(receive, bytes_max, budgets));
+    let reading = tokio::time::timeout(REQUEST_TIMEOUT, read(receive, bytes_max, budgets));
     reading.await.unwrap_or(Err(NotArrived::Late))
 }
 

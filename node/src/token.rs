@@ -25,7 +25,7 @@ use symbolon_hsm::{
     TokenSelector, init_token,
 };
 
-/// Why the node cannot use its token or its key file.
+/// An error in using the HSM token or the key file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(transparent)]
@@ -36,9 +36,9 @@ pub(crate) enum TokenError {
     /// The PIN cannot be read.
     #[error("the PIN cannot be read from {}: {reason}", path.display())]
     Pin {
-        /// Where it should be.
+        /// The path of the PIN file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     /// systemd gave no credentials.
@@ -50,19 +50,19 @@ pub(crate) enum TokenError {
     /// The key file cannot be read or written.
     #[error("{}: {reason}", path.display())]
     KeyFile {
-        /// The file.
+        /// The key file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         reason: std::io::Error,
     },
     /// The key file is damaged.
     #[error("{} is damaged; restore it from a backup of this node", path.display())]
     KeyFileDamaged {
-        /// The file.
+        /// The key file.
         path: PathBuf,
     },
-    /// The sealing seed has moved inside the barrier.
-    #[error("{} is of a node that has run: it belongs to a cluster already, and its keys stay with it", path.display())]
+    /// The node has run before, so its sealing seed has moved inside the barrier.
+    #[error("{} is from a node that has already run: it belongs to a cluster already, and its keys stay with it", path.display())]
     HasRun {
         /// The key file.
         path: PathBuf,
@@ -70,7 +70,7 @@ pub(crate) enum TokenError {
     /// The token holds a node's keys, but the key file is missing.
     #[error(
         "the token holds keys of a node already, but {} is missing. Where that node has run, put its data back: symbolon-node restore. \
-         For another node, or to begin anew, use an empty token", path.display()
+         For another node, or to start over, use an empty token", path.display()
     )]
     TokenInUse {
         /// The key file.
@@ -91,7 +91,7 @@ pub(crate) enum TokenError {
     /// The operating system gave no randomness.
     #[error("the operating system gives no randomness: {reason}")]
     Randomness {
-        /// What it says.
+        /// The operating system's error.
         reason: getrandom::Error,
     },
 }
@@ -100,20 +100,20 @@ pub(crate) enum TokenError {
 pub(crate) struct Token {
     /// The root of trust.
     pub(crate) root: Arc<dyn RootOfTrust>,
-    /// Label of the identity key.
+    /// The label of the identity key.
     pub(crate) identity: KeyLabel,
-    /// Label of W_0.
+    /// The label of the wrapping key W_0.
     pub(crate) wrapping: KeyLabel,
 }
 
-/// Signs with the node's identity key.
+/// A signer that uses the node's identity key in the HSM token.
 pub(crate) struct Identity {
     token: Arc<Token>,
     key: VerifyingKey,
 }
 
 impl Identity {
-    /// The token's, whose public half is `key`.
+    /// Creates a signer for the token's identity key, whose public half is `key`.
     pub(crate) fn new(token: Arc<Token>, key: VerifyingKey) -> Self {
         Self { token, key }
     }
@@ -121,13 +121,13 @@ impl Identity {
 
 impl Sign for Identity {
     fn sign(&self, message: &[u8]) -> Result<P256Signature, SignError> {
-        // A token may take half a minute, and other tasks go on meanwhile.
+        // A token may take half a minute, and other tasks must continue meanwhile.
         let signed = tokio::task::block_in_place(|| self.token.root.sign(&self.token.identity, message));
         signed.map_err(|_| SignError)
     }
 
     fn sign_digest(&self, _: &Hash) -> Result<P256Signature, SignError> {
-        // The token hashes itself.
+        // The token hashes the message itself.
         Err(SignError)
     }
 
@@ -136,18 +136,18 @@ impl Sign for Identity {
     }
 }
 
-/// A generator seeded by the operating system.
+/// Returns a random generator that is seeded by the operating system.
 pub(crate) fn rng() -> Result<ChaCha20Rng, TokenError> {
     let seed = random_secret()?;
     Ok(ChaCha20Rng::from_seed(*seed.expose()))
 }
 
-/// Creates the folder of a node's data if it is missing, for its owner alone.
-pub(crate) fn make_folder(data: &Path) -> std::io::Result<()> {
+/// Creates a node's data directory if it is missing, accessible only to its owner.
+pub(crate) fn create_data_directory(data: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data)
 }
 
-/// 32 random bytes of the operating system.
+/// Returns 32 random bytes from the operating system.
 pub(crate) fn random_secret() -> Result<Secret<32>, TokenError> {
     Secret::try_fill(|bytes: &mut [u8; 32]| getrandom::fill(bytes).map_err(|reason| TokenError::Randomness { reason }))
 }
@@ -169,7 +169,7 @@ impl Token {
         let pin = || read_pin(pin_file.as_deref(), pin_credential.as_deref());
         match init_token(module, label, &pin()?, &pin()?) {
             Ok(_) | Err(RootError::TokenExists { .. }) => Ok(()),
-            Err(refused) => Err(refused.into()),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -223,13 +223,13 @@ impl Token {
             let sealing = self.sealing_key(data)?;
             return Ok((self.root.public_key(&self.identity)?, sealing));
         }
-        make_folder(data).map_err(|reason| TokenError::KeyFile {
+        create_data_directory(data).map_err(|reason| TokenError::KeyFile {
             path: data.to_owned(),
             reason,
         })?;
         let identity = match self.root.generate_identity_key(&self.identity) {
             Err(RootError::KeyExists { .. }) => return Err(TokenError::TokenInUse { path: file }),
-            made => made?,
+            generated => generated?,
         };
         self.root.generate_wrapping_key(&self.wrapping)?;
         let seed = random_secret()?;
@@ -245,7 +245,7 @@ impl Token {
         Ok((identity, sealing))
     }
 
-    /// The X-Wing public key that `prepare` made, while the seed still waits in the key file.
+    /// Returns the X-Wing public key that `prepare` generated, while the seed is still in the key file.
     pub(crate) fn sealing_key(&self, data: &Path) -> Result<Vec<u8>, TokenError> {
         let wrapped = KeyFile::read(data)?.seed.ok_or(TokenError::HasRun {
             path: KeyFile::path(data),

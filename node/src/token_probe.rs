@@ -1,6 +1,7 @@
-//! The token probe: if two in a row fail, the node seals itself. Once the same token answers again, it starts anew.
+//! Probes the HSM token. If two probes in a row fail, the node seals itself. Once the same token responds again, the
+//! node restarts.
 
-use crate::cli::NO_OTHER_START;
+use crate::cli::EXIT_DO_NOT_RESTART;
 use crate::config::Config;
 use crate::token::Token;
 use std::os::unix::process::CommandExt;
@@ -15,38 +16,39 @@ use symbolon_wire::roster::Roster;
 
 /// How long a token may take to answer, unless the configuration says otherwise.
 pub(crate) const PATIENCE_MS: u64 = 1_200;
-/// Pause between two probes while all is well.
-const EVERY: Duration = Duration::from_millis(700);
-/// Pause before a probe is repeated.
-const AGAIN: Duration = Duration::from_millis(200);
+/// The pause between two probes while the token is healthy.
+const PROBE_INTERVAL: Duration = Duration::from_millis(700);
+/// The pause before a failed probe is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A sealed node looks for its token this often.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Another process that asks the token may take this long.
-const ASKED_WITHIN: Duration = Duration::from_secs(20);
-/// Answers in a row that show that a token is back.
-const STEADY: usize = 3;
+/// How often a sealed node checks whether its token is back.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(2);
+/// The timeout of the process that checks the token.
+const CHECK_PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
+/// The number of consecutive successful probes that show that a token is back.
+const RECOVERY_PROBES: usize = 3;
 
-/// Bytes that this node hashes during each probe, and times: about a millisecond, as long as the token takes.
-const OWN_WORK: usize = 256 * 1024;
-/// If the hashing took longer, the processors were busy, and a late answer says nothing about the token.
-const OWN_PATIENCE: Duration = Duration::from_millis(100);
+/// The number of bytes that the node hashes during each probe to measure CPU load. This takes about a millisecond, as
+/// long as the token does.
+const LOAD_TEST_BYTES: usize = 256 * 1024;
+/// The hashing time above which the CPUs count as busy, so that a late response says nothing about the token.
+const LOAD_TEST_LIMIT: Duration = Duration::from_millis(100);
 /// A token that has not answered for this long has failed, however busy the machine is.
 const STARVED_MAX: Duration = Duration::from_secs(10);
 
 /// The result of one probe.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
+enum ProbeResult {
     Good,
     Failed(String),
-    /// No answer in time, but the machine is too busy to expect one.
+    /// The token did not respond in time, but the machine is too busy to expect that.
     Starved,
 }
 
 /// Probes until the token fails twice in a row, then seals the node: it drops its fragment keys and leaves consensus.
 /// Returns once the token is back.
 pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Duration) {
-    let patience = of_one_probe(patience);
+    let patience = probe_timeout(patience);
     let Some(identity) = member
         .roster
         .node(member.node)
@@ -57,25 +59,25 @@ pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Dura
     let mut failed: Option<String> = None;
     let mut starved: Option<Instant> = None;
     loop {
-        let again = failed.is_some() || starved.is_some();
-        tokio::time::sleep(if again { AGAIN } else { EVERY }).await;
-        let look = match look(&token, &identity, patience).await {
-            Look::Starved if starved.get_or_insert_with(Instant::now).elapsed() < STARVED_MAX => continue,
-            Look::Starved => Look::Failed(late(STARVED_MAX)),
-            look => {
+        let is_retry = failed.is_some() || starved.is_some();
+        tokio::time::sleep(if is_retry { RETRY_DELAY } else { PROBE_INTERVAL }).await;
+        let probe_outcome = match probe_outcome(&token, &identity, patience).await {
+            ProbeResult::Starved if starved.get_or_insert_with(Instant::now).elapsed() < STARVED_MAX => continue,
+            ProbeResult::Starved => ProbeResult::Failed(timeout_message(STARVED_MAX)),
+            probe_outcome => {
                 starved = None;
-                look
+                probe_outcome
             }
         };
-        match (look, failed.take()) {
-            (Look::Failed(why), None) => {
+        match (probe_outcome, failed.take()) {
+            (ProbeResult::Failed(why), None) => {
                 tracing::warn!(why, "the token did not answer a probe");
                 failed = Some(why);
             }
-            (Look::Failed(why), Some(_)) => {
+            (ProbeResult::Failed(why), Some(_)) => {
                 tracing::error!(why, "the token is gone; this node seals itself");
                 member.seal(why).await;
-                return comes_back().await;
+                return wait_for_recovery().await;
             }
             (_, None) => {}
             (_, Some(_)) => tracing::warn!("the token answers again"),
@@ -83,56 +85,57 @@ pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Dura
     }
 }
 
-fn of_one_probe(patience: Duration) -> Duration {
-    patience.saturating_sub(AGAIN) / 2
+fn probe_timeout(patience: Duration) -> Duration {
+    patience.saturating_sub(RETRY_DELAY) / 2
 }
 
-/// Whether a token that was gone answers well enough for the node to stay up: several times in a row, and in time.
-pub(crate) fn steady(config: &Config, roster: &Roster, token: &Token) -> Result<(), String> {
+/// Checks that a token that had failed responds well enough for the node to stay up: several times in a row, and in
+/// time.
+pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> Result<(), String> {
     let node = roster.node(config.node).ok_or("the roster does not have this node")?;
-    for _ in 0..STEADY {
+    for _ in 0..RECOVERY_PROBES {
         let mut nonce = [0; 32];
         getrandom::fill(&mut nonce).map_err(|reason| reason.to_string())?;
-        let begun = Instant::now();
-        probe(token.root.as_ref(), &token.identity, node.identity.spki(), &nonce).map_err(|why| why.to_string())?;
-        if begun.elapsed() > of_one_probe(config.token.patience()) {
-            return Err(format!("it answers after {} ms", begun.elapsed().as_millis()));
+        let started = Instant::now();
+        probe(token.root.as_ref(), &token.identity, node.identity.spki(), &nonce).map_err(|error| error.to_string())?;
+        if started.elapsed() > probe_timeout(config.token.patience()) {
+            return Err(format!("it answers after {} ms", started.elapsed().as_millis()));
         }
-        std::thread::sleep(AGAIN);
+        std::thread::sleep(RETRY_DELAY);
     }
     Ok(())
 }
 
-async fn look(token: &Arc<Token>, identity: &[u8], patience: Duration) -> Look {
-    let begun = Instant::now();
-    let own = tokio::task::spawn_blocking(move || {
-        std::hint::black_box(sha256(&vec![0; OWN_WORK]));
-        begun.elapsed()
+async fn probe_outcome(token: &Arc<Token>, identity: &[u8], patience: Duration) -> ProbeResult {
+    let started = Instant::now();
+    let hashing_time = tokio::task::spawn_blocking(move || {
+        std::hint::black_box(sha256(&vec![0; LOAD_TEST_BYTES]));
+        started.elapsed()
     });
-    let answer = once(token, identity, patience).await;
+    let answer = probe_once(token, identity, patience).await;
     // If the hashing has not ended by now, it took as long as the probe.
-    let own = match tokio::time::timeout(Duration::ZERO, own).await {
+    let hashing_time = match tokio::time::timeout(Duration::ZERO, hashing_time).await {
         Ok(Ok(took)) => took,
-        _ => begun.elapsed(),
+        _ => started.elapsed(),
     };
-    judge(answer, own, patience)
+    classify(answer, hashing_time, patience)
 }
 
-/// `answer` is `None` if the token did not answer in time.
-fn judge(answer: Option<Result<(), String>>, own: Duration, patience: Duration) -> Look {
+/// Classifies a probe. `answer` is `None` if the token did not respond in time.
+fn classify(answer: Option<Result<(), String>>, hashing_time: Duration, patience: Duration) -> ProbeResult {
     match answer {
-        Some(Ok(())) => Look::Good,
-        Some(Err(why)) => Look::Failed(why),
-        None if own > OWN_PATIENCE => Look::Starved,
-        None => Look::Failed(late(patience)),
+        Some(Ok(())) => ProbeResult::Good,
+        Some(Err(why)) => ProbeResult::Failed(why),
+        None if hashing_time > LOAD_TEST_LIMIT => ProbeResult::Starved,
+        None => ProbeResult::Failed(timeout_message(patience)),
     }
 }
 
-fn late(patience: Duration) -> String {
+fn timeout_message(patience: Duration) -> String {
     format!("no answer in {} ms", patience.as_millis())
 }
 
-async fn once(token: &Arc<Token>, identity: &[u8], patience: Duration) -> Option<Result<(), String>> {
+async fn probe_once(token: &Arc<Token>, identity: &[u8], patience: Duration) -> Option<Result<(), String>> {
     let mut nonce = [0; 32];
     if let Err(reason) = getrandom::fill(&mut nonce) {
         return Some(Err(reason.to_string()));
@@ -141,38 +144,38 @@ async fn once(token: &Arc<Token>, identity: &[u8], patience: Duration) -> Option
     let probing = tokio::task::spawn_blocking(move || probe(token.root.as_ref(), &token.identity, &identity, &nonce));
     let answered = tokio::time::timeout(patience, probing).await.ok()?;
     Some(match answered {
-        Ok(probed) => probed.map_err(|refused| refused.to_string()),
+        Ok(probed) => probed.map_err(|error| error.to_string()),
         Err(_) => Err("the token's library failed".to_owned()),
     })
 }
 
-/// Waits until the token answers again. Another process asks it each time: a PKCS#11 module that has lost its token often
-/// finds it only when it is loaded anew.
-async fn comes_back() {
+/// Waits until the token responds again. Each check runs in a new process, because a PKCS#11 module that has lost its
+/// token often finds it only after being reloaded.
+async fn wait_for_recovery() {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let asked = again("check-token").map(|mut command| {
+        tokio::time::sleep(RECOVERY_INTERVAL).await;
+        let check = rerun_as("check-token").map(|mut command| {
             command
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::piped());
             tokio::process::Command::from(command).kill_on_drop(true).output()
         });
-        let answered = match asked {
-            Ok(asked) => tokio::time::timeout(ASKED_WITHIN, asked)
+        let answered = match check {
+            Ok(check) => tokio::time::timeout(CHECK_PROCESS_TIMEOUT, check)
                 .await
                 .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())),
             Err(reason) => Err(reason),
         };
         match answered {
-            Ok(done) if done.status.success() => return,
-            Ok(done) if done.status.code() == Some(NO_OTHER_START.into()) => {
-                let why = String::from_utf8_lossy(&done.stderr);
+            Ok(output) if output.status.success() => return,
+            Ok(output) if output.status.code() == Some(EXIT_DO_NOT_RESTART.into()) => {
+                let why = String::from_utf8_lossy(&output.stderr);
                 tracing::error!(why = why.trim(), "the token refuses the PIN: this node stays sealed");
                 return std::future::pending().await;
             }
-            Ok(done) => {
-                let why = String::from_utf8_lossy(&done.stderr);
+            Ok(output) => {
+                let why = String::from_utf8_lossy(&output.stderr);
                 tracing::debug!(why = why.trim(), "the token is still gone");
             }
             Err(reason) => tracing::warn!(%reason, "another process cannot ask the token"),
@@ -180,7 +183,7 @@ async fn comes_back() {
     }
 }
 
-/// The file of this program.
+/// Returns the path of this program's executable.
 pub(crate) fn this_program() -> std::io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     // An upgrade may have replaced the file.
@@ -191,13 +194,13 @@ pub(crate) fn this_program() -> std::io::Result<PathBuf> {
     })
 }
 
-/// This program with the arguments that it was started with, but another command in place of `run`.
-pub(crate) fn again(command: &str) -> std::io::Result<Command> {
+/// Returns a command that runs this program with its original arguments, but with another subcommand in place of `run`.
+pub(crate) fn rerun_as(command: &str) -> std::io::Result<Command> {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
-    let mut again = Command::new(this_program()?);
-    again.arg0(name).arg(command).args(arguments.skip(1));
-    Ok(again)
+    let mut rerun = Command::new(this_program()?);
+    rerun.arg0(name).arg(command).args(arguments.skip(1));
+    Ok(rerun)
 }
 
 #[cfg(test)]
@@ -207,14 +210,14 @@ mod tests {
     #[test]
     fn on_a_busy_machine_errors_count_against_the_token_but_late_answers_do_not() {
         let (quick, slow) = (Duration::from_millis(5), Duration::from_millis(400));
-        let judge = |answer, own| judge(answer, own, Duration::from_millis(500));
-        assert_eq!(judge(Some(Ok(())), slow), Look::Good);
-        assert_eq!(judge(None, slow), Look::Starved);
-        assert_eq!(judge(None, quick), Look::Failed("no answer in 500 ms".to_owned()));
-        for own in [quick, slow] {
+        let classify = |answer, hashing_time| classify(answer, hashing_time, Duration::from_millis(500));
+        assert_eq!(classify(Some(Ok(())), slow), ProbeResult::Good);
+        assert_eq!(classify(None, slow), ProbeResult::Starved);
+        assert_eq!(classify(None, quick), ProbeResult::Failed("no answer in 500 ms".to_owned()));
+        for hashing_time in [quick, slow] {
             assert_eq!(
-                judge(Some(Err("gone".to_owned())), own),
-                Look::Failed("gone".to_owned())
+                classify(Some(Err("gone".to_owned())), hashing_time),
+                ProbeResult::Failed("gone".to_owned())
             );
         }
     }

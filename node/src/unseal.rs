@@ -1,4 +1,4 @@
-//! The node's state key: behind its token alone, or behind its token and its operators (docs/specs/unseal.md).
+//! Protects the node's state key, with its HSM token alone or with its token and its operators (docs/specs/unseal.md).
 //!
 //! ```text
 //! KEK = HKDF(K_token ‖ Y, cluster, node, generation)       Y of the operators; none, and generation 0, for the token alone
@@ -17,7 +17,7 @@ use crate::token::{Token, TokenError, random_secret, rng};
 use bytes::Bytes;
 use prost::Message;
 use quinn::Connection;
-use record::{deed, refused};
+use record::{action_entry, refused};
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -41,55 +41,55 @@ use symbolon_wire::unseal::{EXPORTER_LABEL, Keys, REQUEST_BYTES_MAX, channel_byt
 use symbolon_wire::{Code, v1};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// What opens this node, and the parts that operators have given.
+/// The node's unseal state: its state key, and the parts that operators have given.
 pub(crate) struct Unsealing {
     data: PathBuf,
     mode: Unseal,
     cluster: ClusterId,
     node: Node,
-    /// For clients that know genesis alone.
+    /// The roster chain, for clients that know only the genesis roster.
     rosters: Mutex<Option<Arc<Rosters>>>,
     token: Arc<Token>,
     inner: Mutex<Inner>,
     /// Limits the requests of clients that are not operators to a sealed node: each one uses the token.
     strangers: Allowance,
-    /// What operators did, for the audit log.
-    done: mpsc::UnboundedSender<v1::AuditLeaf>,
+    /// The sender of operators' actions, for the audit log.
+    action_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
     deeds: Deeds,
-    /// Why it is still sealed; `None` once it is open.
+    /// The reason why the node is still sealed, or `None` once it is unsealed.
     pub(crate) sealed: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
 struct Inner {
     state_key: Option<Secret<32>>,
-    /// Parts by ceremony and holder's place. Never written to disk.
+    /// The operators' parts, by ceremony and holder index. They are never written to disk.
     parts: Parts,
-    /// Those for the points that this node drew.
+    /// The operators' parts for the random points that this node chose.
     drawn: Parts,
 }
 
 type Parts = HashMap<Hash, BTreeMap<u16, Part>>;
 
-fn places(parts: &Parts, ceremony: &Hash) -> Vec<u32> {
+fn holder_indices(parts: &Parts, ceremony: &Hash) -> Vec<u32> {
     let parts = parts.get(ceremony).into_iter().flat_map(BTreeMap::keys);
     parts.map(|place| u32::from(*place)).collect()
 }
 
-/// A node with less free space does not start: its database writes when it opens.
-const START_BYTES: u64 = 32 * 1024 * 1024;
+/// The free space that a node needs to start, because its database writes when it opens.
+const FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 
-/// A connection whose key this node does not know ends after this time: enough to read the roster.
-const STRANGER: Duration = Duration::from_secs(1);
+/// How long a connection with an unknown key stays open. This is enough to read the roster.
+const UNKNOWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves a connection that speaks [`ALPN_UNSEAL`](symbolon_wire::frame::ALPN_UNSEAL). `operators` returns those in
-/// force, which only an open node knows. `place` is the connection's place among strangers.
+/// Serves a connection that speaks [`ALPN_UNSEAL`](symbolon_wire::frame::ALPN_UNSEAL). `operators` returns the current
+/// operators, which only an unsealed node knows. `slot` is the connection's slot among unregistered clients.
 pub(crate) async fn serve(
     connection: &Connection,
     key: &VerifyingKey,
     unsealing: &Arc<Unsealing>,
     hello: &Bytes,
-    place: Admitted<oneshot::Sender<()>>,
+    slot: Admitted<oneshot::Sender<()>>,
     operators: impl Fn() -> Option<Arc<Operators>>,
 ) {
     if server::introduce(hello, connection).await.is_none() {
@@ -97,12 +97,12 @@ pub(crate) async fn serve(
     }
     let known = unsealing.knows(key, operators().as_deref());
     if !known && unsealing.state_key().is_some() {
-        // A client that only wants the rosters has them soon, and goes.
-        let _ = tokio::time::timeout(STRANGER, show_rosters(connection, unsealing)).await;
+        // A client that only wants the rosters gets them quickly, and disconnects.
+        let _ = tokio::time::timeout(UNKNOWN_CLIENT_TIMEOUT, show_rosters(connection, unsealing)).await;
         return connection.close(CLOSED_NO_OPERATOR.into(), b"this key is no operator's");
     }
     // A sealed node answers a few requests of anybody: an operator with a share on paper may have lost the identity.
-    let stranger = (!known).then_some(place);
+    let stranger = (!known).then_some(slot);
     let mut exported = [0; 32];
     if connection
         .export_keying_material(&mut exported, EXPORTER_LABEL, b"")
@@ -111,7 +111,7 @@ pub(crate) async fn serve(
         return connection.close(2_u32.into(), b"exporter");
     }
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
-        let Ok(Ok(frame)) = tokio::time::timeout(server::HANDSHAKE, receive.read_to_end(REQUEST_BYTES_MAX)).await
+        let Ok(Ok(frame)) = tokio::time::timeout(server::HANDSHAKE_TIMEOUT, receive.read_to_end(REQUEST_BYTES_MAX)).await
         else {
             return connection.close(3_u32.into(), b"request");
         };
@@ -119,7 +119,7 @@ pub(crate) async fn serve(
             return connection.close(CLOSED_NO_OPERATOR.into(), b"too many ask whom this node does not know");
         }
         if let Some(rosters) = unsealing.later_rosters(&frame) {
-            // A client that has gone is no error.
+            // A client that has disconnected is not an error.
             let _ = send.write_all(rosters.as_ref()).await;
             let _ = send.finish();
             continue;
@@ -134,18 +134,18 @@ pub(crate) async fn serve(
                 };
                 reply
             }
-            Err(bad) => v1::UnsealReply {
-                error: Some(error(Code::Malformed, bad.to_string(), "")),
+            Err(invalid) => v1::UnsealReply {
+                error: Some(error(Code::Malformed, invalid.to_string(), "")),
                 ..v1::UnsealReply::default()
             },
         };
-        // An operator who has gone is no error.
+        // An operator who has disconnected is not an error.
         let _ = send.write_all(&reply.encode_to_vec()).await;
         let _ = send.finish();
     }
 }
 
-/// Answers only questions about rosters.
+/// Answers only requests for rosters.
 async fn show_rosters(connection: &Connection, unsealing: &Unsealing) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         let Ok(frame) = receive.read_to_end(REQUEST_BYTES_MAX).await else {
@@ -159,30 +159,31 @@ async fn show_rosters(connection: &Connection, unsealing: &Unsealing) {
     }
 }
 
-fn internal(failure: &TokenError) -> v1::Error {
+fn internal_error(failure: &TokenError) -> v1::Error {
     tracing::error!(%failure, "unsealing failed");
     error(Code::Internal, failure.to_string(), "look at the node's log")
 }
 
-/// Y, once enough parts for `point` are there.
+/// Combines the operators' parts for `point` into the secret Y. Returns `None` until there are enough.
 fn operators_part(parts: &Parts, keys: &Keys, point: &NodePoint) -> Option<Secret<32>> {
     let parts = parts.get(&keys.ceremony)?.iter().take(keys.needed.into());
     let parts: Vec<(u16, &Part)> = parts.map(|(place, part)| (*place, part)).collect();
     (parts.len() == usize::from(keys.needed)).then(|| combine(point, &parts))
 }
 
-/// Whether every holder has shown that its share works here.
+/// Returns whether every holder has shown that its share works on this node.
 fn is_confirmed(quorum: &Quorum) -> bool {
     quorum.confirmed.len() == quorum.keys.holders.len()
 }
 
-/// Checks that operators in force hold new keys, and as many as must sign a change of operators.
-fn made_by(keys: &Keys, operators: &Operators) -> Result<(), v1::Error> {
-    let stranger = keys.holders.iter().find(|holder| !operators.has(&holder.key));
+/// Checks that all holders of new keys are current operators, and that there are as many as must sign a change of
+/// operators.
+fn check_holders(keys: &Keys, operators: &Operators) -> Result<(), v1::Error> {
+    let outsider = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     #[cfg(feature = "sabotage")]
-    let stranger = stranger.filter(|_| !symbolon_sabotage::Bug::HolderNoOperator.on());
-    if let Some(stranger) = stranger {
-        let message = format!("{} is no operator of this cluster", stranger.name);
+    let outsider = outsider.filter(|_| !symbolon_sabotage::Bug::HolderNoOperator.on());
+    if let Some(outsider) = outsider {
+        let message = format!("{} is no operator of this cluster", outsider.name);
         return Err(error(Code::BadSignature, message, "symbolon operator list"));
     }
     if u32::try_from(keys.holders.len()).is_ok_and(|holders| holders < operators.needed) {
@@ -232,17 +233,18 @@ impl UnsealKeys for Unsealing {
     }
 }
 
-/// Places of the holders who have confirmed these keys. They take effect only with enough parts at once, and a restart forgets
-/// parts: until then only those that are here count, so that the other operators give theirs again.
+/// Returns the indices of the holders who have confirmed these keys. The keys take effect only when enough parts are
+/// present together, and a restart forgets parts. Until then, only the parts in memory count, so that the other
+/// operators give theirs again.
 fn confirmed(quorum: &Quorum, inner: &Inner) -> Vec<u32> {
     match quorum.state_key {
         Some(_) => quorum.confirmed.clone(),
-        None => places(&inner.parts, &quorum.keys.ceremony),
+        None => holder_indices(&inner.parts, &quorum.keys.ceremony),
     }
 }
 
 impl Unsealing {
-    /// Opens the state key if the token alone can, or makes it at the first start.
+    /// Unwraps the state key if the token alone can, or generates it at the first start.
     pub(crate) fn start(
         config: &Config,
         cluster: ClusterId,
@@ -250,7 +252,7 @@ impl Unsealing {
         token: Arc<Token>,
     ) -> Result<Self, TokenError> {
         let mut file = KeyFile::read(&config.data)?;
-        let (done, deeds) = mpsc::unbounded_channel();
+        let (action_sender, deeds) = mpsc::unbounded_channel();
         let unsealing = Self {
             data: config.data.clone(),
             mode: config.unseal,
@@ -260,7 +262,7 @@ impl Unsealing {
             token,
             inner: Mutex::default(),
             strangers: Allowance::new(20, Duration::from_millis(500)),
-            done,
+            action_sender,
             deeds: Deeds::new(deeds),
             sealed: watch::Sender::new(Some(String::new())),
         };
@@ -270,7 +272,7 @@ impl Unsealing {
                 own::unwrap(&kek, state_key).map_err(|_| TokenError::WrongToken)?
             }
             (Some(_), None) if !file.quorums.is_empty() => {
-                unsealing.tell(&file, &unsealing.inner());
+                unsealing.publish_progress(&file, &unsealing.inner());
                 return Ok(unsealing);
             }
             _ => {
@@ -285,69 +287,69 @@ impl Unsealing {
         let mut inner = unsealing.inner();
         inner.state_key = Some(state_key);
         match file.quorums.is_empty() {
-            true => unsealing.tell(&file, &inner),
-            false => unsealing.settle(&mut file, &mut inner)?,
+            true => unsealing.publish_progress(&file, &inner),
+            false => unsealing.apply_parts(&mut file, &mut inner)?,
         }
         drop(inner);
         Ok(unsealing)
     }
 
-    /// Operators' actions, for the audit log.
+    /// Returns the queue of operators' actions, for the audit log.
     pub(crate) fn deeds(&self) -> Deeds {
         self.deeds.clone()
     }
 
-    /// Takes further actions.
+    /// Returns a sender that adds further actions to that queue.
     pub(crate) fn recorder(&self) -> mpsc::UnboundedSender<v1::AuditLeaf> {
-        self.done.clone()
+        self.action_sender.clone()
     }
 
-    fn tell_deed(&self, deed: v1::AuditLeaf) {
-        // The task that writes it down lives as long as the node.
-        let _ = self.done.send(deed);
+    fn record_action(&self, action_entry: v1::AuditLeaf) {
+        // The task that writes the entries lives as long as the node.
+        let _ = self.action_sender.send(action_entry);
     }
 
-    /// From now on shows these rosters.
+    /// Sets the rosters that are served to clients from now on.
     pub(crate) fn show(&self, rosters: &Arc<Rosters>) {
         *lock(&self.rosters) = Some(Arc::clone(rosters));
     }
 
-    /// The answer to a client that asks how the rosters came about; `None` if it asks something else.
+    /// Returns the response to a request for the roster chain, or `None` for any other request.
     fn later_rosters(&self, request: &[u8]) -> Option<ResponseFrame> {
         let request = v1::Request::decode(request).ok()?;
-        let Some(v1::request::Kind::Rosters(asked)) = request.kind else {
+        let Some(v1::request::Kind::Rosters(query)) = request.kind else {
             return None;
         };
         let known = lock(&self.rosters).clone()?;
         let reply = v1::RostersReply {
-            steps: known.steps_after(asked.after).to_vec(),
+            steps: known.steps_after(query.after).to_vec(),
             successor: None,
         };
         let result = Some(v1::response::Result::Rosters(reply));
         Some(encode_response(&v1::Response { result }, None))
     }
 
-    /// The node's root of trust.
+    /// Returns the node's HSM token.
     pub(crate) fn token(&self) -> &Arc<Token> {
         &self.token
     }
 
-    /// A copy of the state key, once it is open.
+    /// Returns a copy of the state key, once the node is unsealed.
     pub(crate) fn state_key(&self) -> Option<Secret<32>> {
         let inner = self.inner();
         let state_key = inner.state_key.as_ref()?;
         Some(Secret::fill(|bytes| bytes.copy_from_slice(state_key.expose())))
     }
 
-    /// Whether `key` belongs to an operator in force, or to a holder of a share of this node's keys.
+    /// Returns whether `key` belongs to a current operator, or to a holder of a share of this node's keys.
     pub(crate) fn knows(&self, key: &VerifyingKey, operators: Option<&Operators>) -> bool {
         let operator = operators.is_some_and(|operators| operators.has(key));
         let holds = |quorum: &Quorum| quorum.keys.place(key).is_some();
         operator || KeyFile::read(&self.data).is_ok_and(|file| file.quorums.iter().any(holds))
     }
 
-    /// Answers one request of an operator. `operators` are those in force, which only an open node knows. Blocks while
-    /// the token works.
+    /// Answers one request of an operator. `operators` are the current operators, which only an unsealed node knows.
+    /// Blocks while the token works.
     pub(crate) fn answer(
         &self,
         exported: &[u8; 32],
@@ -358,10 +360,10 @@ impl Unsealing {
             Some(keys) => self.adopt(keys, operators),
             None => Ok(()),
         };
-        let refused = adopted.and_then(|()| self.take(&request.parts, &parts)).err();
-        self.reply(exported, &request.nonce, refused)
+        let rejection = adopted.and_then(|()| self.take(&request.parts, &parts)).err();
+        self.reply(exported, &request.nonce, rejection)
             .unwrap_or_else(|failure| v1::UnsealReply {
-                error: Some(internal(&failure)),
+                error: Some(internal_error(&failure)),
                 ..v1::UnsealReply::default()
             })
     }
@@ -370,7 +372,7 @@ impl Unsealing {
         &self,
         exported: &[u8; 32],
         nonce: &[u8],
-        refused: Option<v1::Error>,
+        rejection: Option<v1::Error>,
     ) -> Result<v1::UnsealReply, TokenError> {
         let signed = channel_bytes(self.cluster, self.node.index, nonce, exported);
         let signature = self.token.root.sign(&self.token.identity, &signed)?;
@@ -381,17 +383,17 @@ impl Unsealing {
                 keys: Some(quorum.keys.message().clone()),
                 drawn: quorum.drawn.map(|drawn| v1::UnsealDrawn {
                     point: Bytes::copy_from_slice(&drawn.point),
-                    given: places(&inner.drawn, &quorum.keys.ceremony),
+                    given: holder_indices(&inner.drawn, &quorum.keys.ceremony),
                     tested: quorum.confirmed.clone(),
                     ..v1::UnsealDrawn::default()
                 }),
-                given: places(&inner.parts, &quorum.keys.ceremony),
+                given: holder_indices(&inner.parts, &quorum.keys.ceremony),
                 opens: quorum.state_key.is_some(),
                 confirmed,
             }
         };
         Ok(v1::UnsealReply {
-            error: refused,
+            error: rejection,
             signature: Bytes::copy_from_slice(&signature),
             state: if inner.state_key.is_some() { "open" } else { "sealed" }.to_owned(),
             mode: match self.mode {
@@ -403,36 +405,36 @@ impl Unsealing {
         })
     }
 
-    /// Takes new keys from an operator.
+    /// Accepts new unseal keys from an operator, if the node is unsealed.
     fn adopt(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
         let Some(operators) = operators else {
-            let message = "the node is sealed: it takes new keys only once it is open";
+            let message = "the node is sealed: it accepts new keys only after it is unsealed";
             return Err(error(Code::Sealed, message, "symbolon ceremony unseal"));
         };
         self.accept(message, Some(operators))
     }
 
-    /// Accepts new keys, which then wait for their holders' parts. `operators` are those in force, who must have made them; `None`
-    /// if t other nodes have accepted them already.
+    /// Accepts new keys, which then wait for their holders' parts. `operators` are the current operators, who must have
+    /// made the keys. It is `None` if t other nodes have already accepted them.
     fn accept(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
-        let keys = Keys::parse(message, &AwsLc).map_err(|bad| error(Code::Malformed, bad.to_string(), ""))?;
+        let keys = Keys::parse(message, &AwsLc).map_err(|invalid| error(Code::Malformed, invalid.to_string(), ""))?;
         if self.mode == Unseal::Token {
             let message = "the node is set to open by its token alone";
             let next = "set unseal = \"quorum\" in its configuration and start it again";
             return Err(error(Code::Conflict, message, next));
         }
         if keys.cluster != self.cluster {
-            return Err(error(Code::WrongCluster, "the keys are another cluster's", ""));
+            return Err(error(Code::WrongCluster, "the keys belong to another cluster", ""));
         }
         if let Some(missing) = keys.missing().next() {
             let message = format!("{} has not taken part yet", missing.name);
             return Err(error(Code::TooFewSignatures, message, "symbolon ceremony init FILE"));
         }
         if let Some(operators) = operators {
-            made_by(&keys, operators)?;
+            check_holders(&keys, operators)?;
         }
         let mut inner = self.inner();
-        let mut file = KeyFile::read(&self.data).map_err(|failure| internal(&failure))?;
+        let mut file = KeyFile::read(&self.data).map_err(|failure| internal_error(&failure))?;
         if file.quorums.iter().any(|quorum| quorum.keys.ceremony == keys.ceremony) {
             return Ok(());
         }
@@ -450,11 +452,11 @@ impl Unsealing {
         file.quorums.truncate(usize::from(file.state_key.is_none()));
         // Written together with the keys: at no moment does the node have keys that do not open it.
         let state_key = inner.state_key.as_ref().ok_or(TokenError::WrongToken);
-        let drawn = state_key.and_then(|state_key| self.draw(&keys, &self.unwrapped(&file)?, state_key));
-        let drawn = drawn.map_err(|failure| internal(&failure))?;
+        let drawn = state_key.and_then(|state_key| self.draw(&keys, &self.unwrap_k_token(&file)?, state_key));
+        let drawn = drawn.map_err(|failure| internal_error(&failure))?;
         let names: Vec<&str> = keys.holders.iter().map(|holder| holder.name.as_str()).collect();
-        let what = format!("new keys: {} of {}", keys.needed, names.join(", "));
-        self.tell_deed(deed(None, &keys.ceremony, keys.generation, what));
+        let description = format!("new keys: {} of {}", keys.needed, names.join(", "));
+        self.record_action(action_entry(None, &keys.ceremony, keys.generation, description));
         tracing::warn!(
             generation = keys.generation,
             holders = keys.holders.len(),
@@ -467,7 +469,7 @@ impl Unsealing {
             state_key: None,
             drawn,
         });
-        file.write(&self.data).map_err(|failure| internal(&failure))?;
+        file.write(&self.data).map_err(|failure| internal_error(&failure))?;
         let known = |ceremony: &Hash| file.quorums.iter().any(|quorum| quorum.keys.ceremony == *ceremony);
         inner.parts.retain(|ceremony, _| known(ceremony));
         inner.drawn.retain(|ceremony, _| known(ceremony));
@@ -475,27 +477,27 @@ impl Unsealing {
     }
 
     /// Checks and keeps holders' parts, then opens or wraps the state key as far as they allow.
-    fn take(&self, named: &[v1::UnsealPart], parts: &[Secret<97>]) -> Result<(), v1::Error> {
-        if let (false, Some(full)) = (named.is_empty(), self.no_room()) {
+    fn take(&self, header: &[v1::UnsealPart], parts: &[Secret<97>]) -> Result<(), v1::Error> {
+        if let (false, Some(full)) = (header.is_empty(), self.low_disk_warning()) {
             return Err(error(Code::DiskFull, full, "make room there, then run it again"));
         }
         let mut inner = self.inner();
-        let mut file = KeyFile::read(&self.data).map_err(|failure| internal(&failure))?;
-        for (named, part) in named.iter().zip(parts) {
+        let mut file = KeyFile::read(&self.data).map_err(|failure| internal_error(&failure))?;
+        for (header, part) in header.iter().zip(parts) {
             let mut quorums = file.quorums.iter_mut();
-            let Some(quorum) = quorums.find(|quorum| quorum.keys.ceremony[..] == named.ceremony[..]) else {
+            let Some(quorum) = quorums.find(|quorum| quorum.keys.ceremony[..] == header.ceremony[..]) else {
                 return Err(error(
                     Code::Conflict,
-                    "the node has other unseal keys by now",
+                    "the node's unseal keys have changed",
                     "run it again",
                 ));
             };
-            let (keys, place) = (&quorum.keys, u16::try_from(named.place).unwrap_or_default());
+            let (keys, place) = (&quorum.keys, u16::try_from(header.place).unwrap_or_default());
             let Some((holder, own)) = keys.holder(place).zip(keys.public_share(place)) else {
                 return Err(error(Code::Malformed, format!("no holder has place {place}"), ""));
             };
             let name = &holder.name;
-            let point = match (named.drawn, &quorum.drawn) {
+            let point = match (header.drawn, &quorum.drawn) {
                 (false, _) => Some(keys.point(&self.node)),
                 (true, Some(drawn)) => keys.point(&self.node).drawn(&drawn.point),
                 // Enough parts have arrived meanwhile, and these keys no longer need the point.
@@ -503,14 +505,14 @@ impl Unsealing {
             };
             let Some(part) = point.and_then(|point| Part::check(part, &point, &own).ok()) else {
                 tracing::error!(holder = name, "an operator's part is wrong");
-                let what = "a wrong part".to_owned();
-                let deed = deed(Some(holder), &keys.ceremony, keys.generation, what);
-                self.tell_deed(refused(deed, Code::BadSignature));
-                let message = format!("the part of {name} is wrong: it was not made of that share for this node");
+                let description = "a wrong part".to_owned();
+                let action_entry = action_entry(Some(holder), &keys.ceremony, keys.generation, description);
+                self.record_action(refused(action_entry, Code::BadSignature));
+                let message = format!("the part of {name} is wrong: it was not computed from that share for this node");
                 return Err(error(
                     Code::BadSignature,
                     message,
-                    "that operator tries another machine",
+                    "that operator should try another machine",
                 ));
             };
             let known = |parts: &Parts| {
@@ -518,36 +520,37 @@ impl Unsealing {
                     .get(&keys.ceremony)
                     .is_some_and(|parts| parts.contains_key(&place))
             };
-            // Programs send both parts of a new share at once; that is one deed.
+            // Clients send both parts of a new share together, which counts as one action.
             if !known(&inner.parts) && !known(&inner.drawn) {
                 tracing::info!(holder = name, generation = keys.generation, "an operator gave a part");
-                let what = format!("a part, of {} that open the node", keys.needed);
-                self.tell_deed(deed(Some(holder), &keys.ceremony, keys.generation, what));
+                let description = format!("a part, of {} that open the node", keys.needed);
+                self.record_action(action_entry(Some(holder), &keys.ceremony, keys.generation, description));
             }
-            if named.drawn {
+            if header.drawn {
                 inner.drawn.entry(keys.ceremony).or_default().insert(place, part);
                 continue;
             }
             inner.parts.entry(keys.ceremony).or_default().insert(place, part);
-            if !quorum.confirmed.contains(&named.place) {
-                quorum.confirmed.push(named.place);
+            if !quorum.confirmed.contains(&header.place) {
+                quorum.confirmed.push(header.place);
             }
         }
-        self.settle(&mut file, &mut inner).map_err(|failure| internal(&failure))
+        self.apply_parts(&mut file, &mut inner).map_err(|failure| internal_error(&failure))
     }
 
-    /// Why a sealed node could not start if it were opened now. Its operators are not asked before it can.
-    pub(crate) fn no_room(&self) -> Option<String> {
+    /// Returns a warning if a sealed node has too little disk space to start. Operators' parts are not accepted until
+    /// it has enough.
+    pub(crate) fn low_disk_warning(&self) -> Option<String> {
         let free_bytes = free_bytes(&self.data).ok()?;
         let sealed = self.inner().state_key.is_none();
-        (sealed && free_bytes < START_BYTES).then(|| format!("{NO_ROOM}: {} MiB are free", free_bytes >> 20))
+        (sealed && free_bytes < FREE_BYTES_MIN).then(|| format!("{NO_ROOM}: {} MiB are free", free_bytes >> 20))
     }
 
-    fn unwrapped(&self, file: &KeyFile) -> Result<Secret<32>, TokenError> {
+    fn unwrap_k_token(&self, file: &KeyFile) -> Result<Secret<32>, TokenError> {
         self.token.k_token(file.k_token.as_ref().ok_or(TokenError::WrongToken)?)
     }
 
-    /// Wraps the state key for holders whose parts have not come yet. `None` if not all of them have dealt.
+    /// Wraps the state key for holders whose parts have not arrived yet. Returns `None` if not all of them have dealt.
     fn draw(&self, keys: &Keys, k_token: &Secret<32>, state_key: &Secret<32>) -> Result<Option<Drawn>, TokenError> {
         let Some(public) = keys.public_key() else {
             return Ok(None);
@@ -560,10 +563,11 @@ impl Unsealing {
         Ok(Some(Drawn { point, state_key }))
     }
 
-    /// Does what the available parts allow, and writes the result to the key file atomically.
-    fn settle(&self, file: &mut KeyFile, inner: &mut Inner) -> Result<(), TokenError> {
+    /// Unwraps or rewraps the state key as far as the available parts allow, and writes the result to the key file
+    /// atomically.
+    fn apply_parts(&self, file: &mut KeyFile, inner: &mut Inner) -> Result<(), TokenError> {
         let before = KeyFile::read(&self.data)?;
-        let k_token = self.unwrapped(file)?;
+        let k_token = self.unwrap_k_token(file)?;
         let kek = |keys: &Keys, part: &Secret<32>| self.kek(&k_token, Some(part), keys.generation);
         let of_parts = |keys: &Keys| {
             let part = operators_part(&inner.parts, keys, &keys.point(&self.node))?;
@@ -595,49 +599,49 @@ impl Unsealing {
                     _ => {}
                 }
             }
-            let done = |quorum: &Quorum| quorum.state_key.is_some() && is_confirmed(quorum);
+            let is_complete = |quorum: &Quorum| quorum.state_key.is_some() && is_confirmed(quorum);
             if self.mode == Unseal::Token && !file.quorums.is_empty() {
                 file.state_key = Some(wrap(&self.kek(&k_token, None, 0))?);
                 file.quorums.clear();
                 tracing::warn!("this node opens by its token alone from now on, as it is configured");
-            } else if let Some(newest) = file.quorums.iter().rposition(done) {
+            } else if let Some(newest) = file.quorums.iter().rposition(is_complete) {
                 file.quorums.drain(..newest);
                 file.state_key = None;
             }
             // A part is no longer needed once the state key is wrapped with it.
-            let waits = |ceremony: &Hash| {
+            let is_pending = |ceremony: &Hash| {
                 let mut quorums = file.quorums.iter();
                 quorums.any(|quorum| quorum.keys.ceremony == *ceremony && quorum.state_key.is_none())
             };
-            inner.parts.retain(|ceremony, _| waits(ceremony));
+            inner.parts.retain(|ceremony, _| is_pending(ceremony));
             inner.drawn.clear();
         }
         if *file != before {
             file.write(&self.data)?;
         }
-        self.tell(file, inner);
+        self.publish_progress(file, inner);
         Ok(())
     }
 
-    /// Tells waiting operators how many have given their part.
-    fn tell(&self, file: &KeyFile, inner: &Inner) {
-        let waits = inner.state_key.is_none().then(|| {
+    /// Publishes how many operators have given their parts, for those who are waiting.
+    fn publish_progress(&self, file: &KeyFile, inner: &Inner) {
+        let wait_reason = inner.state_key.is_none().then(|| {
             let opening = file.quorums.iter().filter_map(|quorum| {
                 let parts = match (&quorum.state_key, &quorum.drawn) {
                     (Some(_), _) => &inner.parts,
                     (None, Some(_)) => &inner.drawn,
                     (None, None) => return None,
                 };
-                let given = places(parts, &quorum.keys.ceremony).len();
+                let given = holder_indices(parts, &quorum.keys.ceremony).len();
                 Some((given, usize::from(quorum.keys.needed)))
             });
             let closest = opening.min_by_key(|(given, needed)| needed.saturating_sub(*given));
             let (given, needed) = closest.unwrap_or_default();
             format!("{given} of {needed} operators have given their part")
         });
-        self.sealed.send_if_modified(|told| {
-            let changed = *told != waits;
-            *told = waits;
+        self.sealed.send_if_modified(|current| {
+            let changed = *current != wait_reason;
+            *current = wait_reason;
             changed
         });
     }

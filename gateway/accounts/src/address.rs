@@ -1,4 +1,4 @@
-//! Where a server is.
+//! The address of a database server.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use url::Url;
 
 use crate::AccountError;
 
-/// What a server speaks.
+/// The protocol that a database server speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -23,7 +23,7 @@ pub enum Kind {
 impl Kind {
     const ALL: [Self; 3] = [Self::Postgres, Self::Mysql, Self::Redis];
 
-    /// How URLs begin that lead there, among others `jdbc:mysql`.
+    /// Returns the names that identify this kind in URL schemes, such as `mysql` in `jdbc:mysql`.
     fn names(self) -> &'static [&'static str] {
         match self {
             Self::Postgres => &["postgres"],
@@ -32,12 +32,12 @@ impl Kind {
         }
     }
 
-    /// Whether URLs with this scheme lead there.
-    pub(crate) fn is_named_by(self, scheme: &str) -> bool {
+    /// Returns whether a URL scheme refers to this kind of server.
+    pub(crate) fn matches_scheme(self, scheme: &str) -> bool {
         self.names().iter().any(|name| scheme.contains(name))
     }
 
-    /// How a value may hold a login.
+    /// Returns an example of a URL with credentials, for error messages.
     pub(crate) fn example(self) -> &'static str {
         match self {
             Self::Postgres => "postgres://USER:PASSWORD@HOST/DATABASE",
@@ -55,17 +55,17 @@ impl Kind {
     }
 }
 
-/// Where a database is.
+/// The location of a database, and whether to connect with TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Address {
-    /// What it speaks.
+    /// The server's protocol.
     pub kind: Kind,
-    /// Its host.
+    /// The server's host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The server's TCP port.
     pub port: u16,
-    /// Its name on the server; may be empty, but for PostgreSQL.
+    /// The database's name on the server. It may be empty, except on PostgreSQL.
     pub name: String,
     /// Whether the connection is encrypted, and the server's certificate checked.
     pub tls: bool,
@@ -85,15 +85,15 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// Whether both are on one server, which has one set of accounts.
-    pub(crate) fn is_server_of(&self, other: &Self) -> bool {
+    /// Returns whether both databases are on the same server, and so share one set of accounts.
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         (&self.host, self.port) == (&other.host, other.port)
     }
 
-    /// The server at `HOST:PORT` that copies this one.
+    /// Returns the address of this database's replica at `HOST:PORT`.
     ///
     /// # Errors
-    /// It has another form, or servers of this kind tell of their copies themselves.
+    /// Fails if the text has another form, or if servers of this kind report their replicas themselves.
     pub fn of_copy(&self, text: &str) -> Result<Self, AccountError> {
         if self.kind == Kind::Redis {
             return Err(AccountError::new(
@@ -121,39 +121,39 @@ impl Address {
         })
     }
 
-    /// Reads `postgres://USER@HOST:PORT/DATABASE`, `mysql://…` or `rediss://…`; also returns the user.
+    /// Parses `postgres://USER@HOST:PORT/DATABASE`, `mysql://…` or `rediss://…`. Returns the address and the user.
     ///
     /// # Errors
-    /// It has another form, or holds a password.
+    /// Fails if the text has another form, or contains a password.
     pub fn parse(text: &str) -> Result<(Self, String), AccountError> {
-        let bad = |told: &str| {
+        let invalid = |message: &str| {
             AccountError::new(
-                told,
+                message,
                 "postgres://ADMIN@HOST/DATABASE, mysql://ADMIN@HOST or rediss://ADMIN@HOST",
             )
         };
-        let url = Url::parse(text).map_err(|_| bad("this is no address of a database"))?;
+        let url = Url::parse(text).map_err(|_| invalid("this is no address of a database"))?;
         let kind = Kind::ALL
             .into_iter()
             .find(|kind| kind.names().iter().any(|name| url.scheme().starts_with(name)));
-        let kind = kind.ok_or_else(|| bad("passwords rotate on PostgreSQL, MySQL, MariaDB, Redis and Valkey"))?;
+        let kind = kind.ok_or_else(|| invalid("passwords rotate on PostgreSQL, MySQL, MariaDB, Redis and Valkey"))?;
         if url.password().is_some() {
             return Err(
-                bad("the address holds a password, which others on this machine can see")
+                invalid("the address holds a password, which others on this machine can see")
                     .because("the command asks for it, or reads it from @file or - for stdin"),
             );
         }
-        let plain = |written: &str| percent_decode_str(written).decode_utf8_lossy().into_owned();
-        let host = url.host_str().map(|host| plain(host.trim_matches(['[', ']'])));
+        let decode = |encoded: &str| percent_decode_str(encoded).decode_utf8_lossy().into_owned();
+        let host = url.host_str().map(|host| decode(host.trim_matches(['[', ']'])));
         let host = host.filter(|host| !host.is_empty() && !host.contains(','));
-        let host = host.ok_or_else(|| bad("the address names not exactly one host"))?;
-        let user = Some(plain(url.username())).filter(|user| !user.is_empty());
-        let user = user.ok_or_else(|| bad("the address names no user"))?;
-        let name = plain(url.path().trim_matches('/'));
-        let here = host == "localhost" || host.parse().is_ok_and(|host: std::net::IpAddr| host.is_loopback());
-        let mut asked = None;
+        let host = host.ok_or_else(|| invalid("the address names not exactly one host"))?;
+        let user = Some(decode(url.username())).filter(|user| !user.is_empty());
+        let user = user.ok_or_else(|| invalid("the address names no user"))?;
+        let name = decode(url.path().trim_matches('/'));
+        let is_local = host == "localhost" || host.parse().is_ok_and(|host: std::net::IpAddr| host.is_loopback());
+        let mut requested_tls = None;
         for (name, value) in url.query_pairs() {
-            asked = match (
+            requested_tls = match (
                 name.replace('-', "").to_lowercase().as_str(),
                 value.to_lowercase().as_str(),
             ) {
@@ -163,7 +163,7 @@ impl Address {
                     Some(true)
                 }
                 _ => {
-                    return Err(bad(
+                    return Err(invalid(
                         "sslmode is the only setting that is understood here, with the values of the server's own tools",
                     ));
                 }
@@ -177,9 +177,9 @@ impl Address {
                 _ => name,
             },
             tls: match kind {
-                // Here the scheme says it.
+                // For Redis, the scheme decides.
                 Kind::Redis => url.scheme().ends_with("ss") || url.scheme() == "valkeys",
-                _ => asked.unwrap_or(!here),
+                _ => requested_tls.unwrap_or(!is_local),
             },
             host,
         };

@@ -1,9 +1,9 @@
-//! Changes the password of a program's login without an outage. Two accounts take turns: the one that rests gets a new
-//! password, proves it by logging in, and is published; the other works until the next turn. [`lease`] makes accounts for one
-//! run on the same servers.
+//! Rotates a program's database password without an outage. Two accounts alternate: the idle account gets a new
+//! password, which is verified by logging in and then published, while the other account keeps working until the next
+//! rotation. [`lease`] creates temporary accounts on the same servers.
 //!
-//! This crate knows no cluster. Whoever asks brings [`Records`], in which it keeps everything: it can die at any moment,
-//! and another process goes on.
+//! This crate does not depend on the cluster. The caller provides [`Records`], which holds all state, so a process can
+//! die at any moment and another can continue.
 #![forbid(unsafe_code)]
 
 pub mod address;
@@ -21,40 +21,40 @@ pub mod turn;
 
 pub use mysql::{Grant, UnknownSyntax, parse_grant};
 
-/// Why something was not done, with what the user can do about it.
+/// An error in managing accounts, with advice for the user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct AccountError {
-    /// What is wrong.
+    /// The description of the error.
     pub message: String,
-    /// The reasons.
+    /// The causes of the error.
     pub because: Vec<String>,
-    /// What to do.
+    /// The next step that the user should take.
     pub next: String,
-    /// Whether a password is at fault.
-    pub(crate) fault: Fault,
+    /// The category of the error, on which callers base their decisions.
+    pub(crate) fault: ErrorCategory,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
-    /// A server refuses user or password.
+pub(crate) enum ErrorCategory {
+    /// The server rejected the user or the password.
     Login,
-    /// A server lets nobody in with this account.
+    /// The account is locked.
     Locked,
-    /// A server refuses the account with which we change others.
-    OwnLogin,
-    /// A server is not there, or does not answer.
-    Away,
-    /// A server has accepted the password, but no session.
+    /// The server rejected the managing account's credentials.
+    ManagerLogin,
+    /// The server is unreachable or does not answer.
+    Unreachable,
+    /// The server accepted the password, but did not open a session.
     Session,
-    /// A server does not accept a new password.
+    /// The server rejected a new password.
     NewPassword,
-    /// The account may not do that.
-    Rights,
-    /// It is about something that somebody has dropped.
-    Gone,
-    /// A lease is over, or somebody else's.
-    Over,
+    /// The account lacks a privilege.
+    PermissionDenied,
+    /// The statement refers to an object that has been dropped.
+    ObjectDropped,
+    /// The lease is over, or belongs to another holder.
+    LeaseOver,
     Other,
 }
 
@@ -64,21 +64,21 @@ impl AccountError {
             message: message.into(),
             because: Vec::new(),
             next: next.into(),
-            fault: Fault::Other,
+            fault: ErrorCategory::Other,
         }
     }
 
     pub(crate) fn refused_login(address: &address::Address, user: &str) -> Self {
-        let told = format!("{address} refuses the password of {user}");
+        let message = format!("{address} refuses the password of {user}");
         Self {
-            fault: Fault::Login,
-            ..Self::new(told, "check user and password")
+            fault: ErrorCategory::Login,
+            ..Self::new(message, "check user and password")
         }
     }
 
     pub(crate) fn locked(address: &address::Address, user: &str, statement: &str) -> Self {
         Self {
-            fault: Fault::Locked,
+            fault: ErrorCategory::Locked,
             ..Self::new(
                 format!("{address} has locked {user}"),
                 format!("if it may log in again: {statement}"),
@@ -86,35 +86,35 @@ impl AccountError {
         }
     }
 
-    /// Whether a server refuses the account with which we change others: more tries might lock it.
+    /// Returns whether the server rejected the managing account's credentials. More attempts might lock that account.
     #[must_use]
     pub fn is_of_own_login(&self) -> bool {
-        self.fault == Fault::OwnLogin
+        self.fault == ErrorCategory::ManagerLogin
     }
 
-    /// Whether a server is not there, or does not answer: each try takes long.
+    /// Returns whether the server is unreachable or does not answer, so that each attempt takes long.
     #[must_use]
     pub fn is_of_absence(&self) -> bool {
-        self.fault == Fault::Away
+        self.fault == ErrorCategory::Unreachable
     }
 
-    /// Whether a lease is over, or somebody else's: no other try can succeed.
+    /// Returns whether the lease is over or belongs to another holder, so that no retry can succeed.
     #[must_use]
     pub fn is_final(&self) -> bool {
-        self.fault == Fault::Over
+        self.fault == ErrorCategory::LeaseOver
     }
 
-    pub(crate) fn away(address: &address::Address, why: impl Into<String>, next: &str) -> Self {
+    pub(crate) fn away(address: &address::Address, reason: impl Into<String>, next: &str) -> Self {
         Self {
-            fault: Fault::Away,
+            fault: ErrorCategory::Unreachable,
             ..Self::new(format!("{address} cannot be reached"), next)
         }
-        .because(why)
+        .because(reason)
     }
 
-    /// Waiting does not help there.
-    pub(crate) fn distrusted(address: &address::Address, why: &str) -> Self {
-        let (told, next) = match why.contains("not valid for") {
+    /// Returns the error for a certificate that failed verification. Retrying does not help.
+    pub(crate) fn untrusted_certificate(address: &address::Address, reason: &str) -> Self {
+        let (message, next) = match reason.contains("not valid for") {
             true => (
                 format!("the certificate of {address} is for another name"),
                 "give the server one with this name (openssl req -addext subjectAltName=DNS:HOST), or use its own name in the address",
@@ -124,15 +124,15 @@ impl AccountError {
                 "name the file of its authority in SSL_CERT_FILE",
             ),
         };
-        Self::new(told, next).because(why)
+        Self::new(message, next).because(reason)
     }
 
-    /// Whether a server refuses user or password.
-    pub(crate) fn is_of_login(&self) -> bool {
-        matches!(self.fault, Fault::Login | Fault::Locked)
+    /// Returns whether the server rejected the credentials, or has locked the account.
+    pub(crate) fn is_login_failure(&self) -> bool {
+        matches!(self.fault, ErrorCategory::Login | ErrorCategory::Locked)
     }
 
-    /// In one line.
+    /// Formats the message and its causes as one line.
     #[must_use]
     pub fn brief(&self) -> String {
         std::iter::once(&self.message)

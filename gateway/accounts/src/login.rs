@@ -1,5 +1,5 @@
-//! Finds the login in a secret's value, in the forms that programs read: a URL, JSON, or names with values as in `.env` files
-//! and connection strings. A new login takes its place; all else stays as it is, byte for byte.
+//! Finds the credentials in a secret's value, in the formats that programs read: a URL, JSON, or key-value pairs as in
+//! `.env` files and connection strings. New credentials replace them, and everything else is preserved byte for byte.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,29 +12,29 @@ use crate::AccountError;
 use crate::address::{Address, Kind};
 use crate::password::Password;
 
-/// How names of users and of passwords end, without capitals and signs.
-const USERS: [&str; 6] = ["username", "userid", "user", "login", "uid", "usr"];
-const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
+/// The suffixes of keys that hold a user or a password, in lowercase and without punctuation.
+const USER_KEY_SUFFIXES: [&str; 6] = ["username", "userid", "user", "login", "uid", "usr"];
+const PASSWORD_KEY_SUFFIXES: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 
-/// A login, and each place in the value where a part of it stands.
+/// A user and a password, with each position in the value where one of them appears.
 #[derive(Debug)]
 pub struct Login {
-    /// The account.
+    /// The account's name.
     pub user: String,
-    /// Its password.
+    /// The account's password.
     pub password: Password,
-    places: Vec<Place>,
-    /// What it was looked for with.
+    occurrences: Vec<Occurrence>,
+    /// The kind of server for which the credentials were searched.
     kind: Kind,
-    /// Host and port, if it stands in a URL.
+    /// The host and port, if the credentials appear in a URL.
     place: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct Occurrence {
     at: Range<usize>,
     what: CredentialPart,
-    form: Form,
+    form: Escaping,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,61 +43,61 @@ enum CredentialPart {
     Password,
 }
 
-/// How text is written there.
+/// The way in which text is escaped at a position in the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Escaping {
     Plain,
-    /// Between `"`, as shells and `.env` files have it.
+    /// Between double quotes, as in shells and `.env` files.
     Quoted,
     Json,
     Url,
 }
 
 impl Login {
-    /// The only login in `value` for such a server.
+    /// Finds the only credentials in `value` for this kind of server.
     ///
     /// # Errors
-    /// There is none, or more than one.
+    /// Fails if there are none, or several.
     pub fn find(value: &str, kind: Kind) -> Result<Self, AccountError> {
-        if let Err(bad) = json(value).map_or(Ok(IgnoredAny), serde_json::from_str) {
-            let told = format!(
+        if let Err(error) = json(value).map_or(Ok(IgnoredAny), serde_json::from_str) {
+            let message = format!(
                 "the value begins like JSON, but is none (line {}, column {})",
-                bad.line(),
-                bad.column()
+                error.line(),
+                error.column()
             );
-            return Err(AccountError::new(told, "symbolon edit PATH"));
+            return Err(AccountError::new(message, "symbolon edit PATH"));
         }
         let mut urls = urls(value, kind);
-        let own = |(url, _): &(&str, Login)| kind.is_named_by(url);
-        let named = named(value, kind);
+        let has_own_scheme = |(url, _): &(&str, Login)| kind.matches_scheme(url);
+        let logins_in_pairs = logins_in_pairs(value, kind);
         // Other URLs may hold tokens of other services, but some programs name a database in their own way.
-        if urls.iter().any(own) || !named.is_empty() || urls.len() > 1 {
-            urls.retain(own);
+        if urls.iter().any(has_own_scheme) || !logins_in_pairs.is_empty() || urls.len() > 1 {
+            urls.retain(has_own_scheme);
         }
-        let mut found: Vec<Self> = Vec::new();
-        for login in urls.into_iter().map(|(_, login)| login).chain(named) {
+        let mut logins: Vec<Self> = Vec::new();
+        for login in urls.into_iter().map(|(_, login)| login).chain(logins_in_pairs) {
             let same =
                 |other: &&mut Self| other.user == login.user && other.password.expose() == login.password.expose();
-            match found.iter_mut().find(same) {
+            match logins.iter_mut().find(same) {
                 Some(other) => {
-                    let new = login.places.into_iter().filter(|place| !other.places.contains(place));
-                    let new: Vec<Place> = new.collect();
-                    other.places.extend(new);
+                    let new = login.occurrences.into_iter().filter(|place| !other.occurrences.contains(place));
+                    let new: Vec<Occurrence> = new.collect();
+                    other.occurrences.extend(new);
                     other.place = other.place.take().or(login.place);
                 }
-                None => found.push(login),
+                None => logins.push(login),
             }
         }
-        let users: Vec<&str> = found.iter().map(|login| login.user.as_str()).collect();
+        let users: Vec<&str> = logins.iter().map(|login| login.user.as_str()).collect();
         if users.len() > 1 {
-            let told = format!("the value holds several logins: {}", users.join(", "));
-            return Err(AccountError::new(told, "keep each in a secret of its own"));
+            let message = format!("the value holds several logins: {}", users.join(", "));
+            return Err(AccountError::new(message, "keep each in a secret of its own"));
         }
-        if let Some(login) = found.first_mut() {
-            let lone = lone_users(value, kind, &login.user);
-            login.places.extend(lone);
+        if let Some(login) = logins.first_mut() {
+            let lone = users_without_password(value, kind, &login.user);
+            login.occurrences.extend(lone);
         }
-        found.pop().ok_or_else(|| {
+        logins.pop().ok_or_else(|| {
             AccountError::new(
                 "the value holds no user together with a password",
                 format!(
@@ -110,49 +110,49 @@ impl Login {
         })
     }
 
-    /// Where programs log in with it, if the value says so and that is another place than this one.
-    pub(crate) fn elsewhere(&self, than: &Address) -> Option<Address> {
+    /// Returns the address at which programs log in, if the value names one and it differs from the given address.
+    pub(crate) fn elsewhere(&self, known: &Address) -> Option<Address> {
         let place = self.place.as_ref().filter(|place| !place.contains([',', '[', '$']))?;
         let (host, port) = place.split_once(':').unwrap_or((place, ""));
-        let there = Address {
+        let address = Address {
             host: host.to_owned(),
             port: if port.is_empty() {
                 self.kind.port()
             } else {
                 port.parse().ok()?
             },
-            ..than.clone()
+            ..known.clone()
         };
-        (!host.is_empty() && !there.is_server_of(than)).then_some(there)
+        (!host.is_empty() && !address.is_same_server(known)).then_some(address)
     }
 
-    /// The value in which this login was found, with another in its place.
+    /// Returns the value in which these credentials were found, with new credentials in their place.
     ///
     /// # Errors
-    /// A part of the old login would stay behind.
+    /// Fails if a part of the old credentials would remain.
     pub fn replaced(&self, value: &str, user: &str, password: &Password) -> Result<Zeroizing<String>, AccountError> {
-        let mut places = self.places.clone();
-        places.sort_by_key(|place| place.at.start);
+        let mut occurrences = self.occurrences.clone();
+        occurrences.sort_by_key(|place| place.at.start);
         let mut text = Zeroizing::new(String::with_capacity(
-            value.len() + places.len() * (3 * user.len() + password.expose().len()),
+            value.len() + occurrences.len() * (3 * user.len() + password.expose().len()),
         ));
-        let mut done = 0;
-        for Place { at, what, form } in places {
-            text.push_str(value.get(done..at.start).unwrap_or_default());
+        let mut copied_to = 0;
+        for Occurrence { at, what, form } in occurrences {
+            text.push_str(value.get(copied_to..at.start).unwrap_or_default());
             let new = match what {
                 CredentialPart::User => user,
                 CredentialPart::Password => password.expose(),
             };
             push(&mut text, new, form);
-            done = at.end;
+            copied_to = at.end;
         }
-        text.push_str(value.get(done..).unwrap_or_default());
-        let own = |login: &Self| login.user == user && login.password.expose() == password.expose();
-        let is_whole = Self::find(&text, self.kind).is_ok_and(|login| own(&login));
+        text.push_str(value.get(copied_to..).unwrap_or_default());
+        let is_new_login = |login: &Self| login.user == user && login.password.expose() == password.expose();
+        let is_whole = Self::find(&text, self.kind).is_ok_and(|login| is_new_login(&login));
         let (old_user, old) = (self.user.as_str(), self.password.expose());
-        let left = old != password.expose() && (names(&text, old, &PASSWORDS) || is_alone(&text, old))
-            || old_user != user && names(&text, old_user, &USERS);
-        match is_whole && !left {
+        let old_remains = old != password.expose() && (is_assigned(&text, old, &PASSWORD_KEY_SUFFIXES) || contains_long_password(&text, old))
+            || old_user != user && is_assigned(&text, old_user, &USER_KEY_SUFFIXES);
+        match is_whole && !old_remains {
             true => Ok(text),
             false => Err(AccountError::new(
                 "the value holds the login in a place where it cannot be changed",
@@ -162,43 +162,43 @@ impl Login {
     }
 }
 
-/// Whether this password stands anywhere in `text`, if it is long enough to mean nothing else.
-fn is_alone(text: &str, password: &str) -> bool {
-    const TELLING: usize = 12;
-    password.len() >= TELLING && text.contains(password)
+/// Returns whether the password appears anywhere in `text`, and is too long for that to be a coincidence.
+fn contains_long_password(text: &str, password: &str) -> bool {
+    const DISTINCTIVE_LENGTH: usize = 12;
+    password.len() >= DISTINCTIVE_LENGTH && text.contains(password)
 }
 
-/// Users in URLs of such a server without a password, which the program takes from elsewhere.
-fn lone_users(value: &str, kind: Kind, user: &str) -> Vec<Place> {
+/// Finds the user in URLs of this kind of server that have no password, because the program reads it from elsewhere.
+fn users_without_password(value: &str, kind: Kind, user: &str) -> Vec<Occurrence> {
     let mut found = Vec::new();
     for (colon, slashes) in value.match_indices("://") {
         let before = value.get(..colon).unwrap_or_default();
         let scheme = before
-            .rsplit(|letter: char| !letter.is_ascii_alphanumeric() && letter != '+')
+            .rsplit(|character: char| !character.is_ascii_alphanumeric() && character != '+')
             .next();
         let begin = colon + slashes.len();
         let rest = value.get(begin..).unwrap_or_default();
-        let end = rest.find(|letter: char| letter.is_whitespace() || "/?#\"'".contains(letter));
+        let end = rest.find(|character: char| character.is_whitespace() || "/?#\"'".contains(character));
         let host = rest.get(..end.unwrap_or(rest.len())).unwrap_or_default();
-        if let Some((written, _)) = host.rsplit_once('@')
-            && scheme.is_some_and(|scheme| kind.is_named_by(scheme))
-            && plain(written, Form::Url).is_some_and(|found| *found == user)
+        if let Some((raw, _)) = host.rsplit_once('@')
+            && scheme.is_some_and(|scheme| kind.matches_scheme(scheme))
+            && unescape(raw, Escaping::Url).is_some_and(|found| *found == user)
         {
-            found.push(Place {
-                at: begin..begin + written.len(),
+            found.push(Occurrence {
+                at: begin..begin + raw.len(),
                 what: CredentialPart::User,
-                form: Form::Url,
+                form: Escaping::Url,
             });
         }
     }
     found
 }
 
-/// Whether `text` gives this part of a login somewhere, as `password=…` does.
-fn names(text: &str, part: &str, endings: &[&str]) -> bool {
+/// Returns whether `text` assigns this user or password to a key with one of these suffixes, as `password=…` does.
+fn is_assigned(text: &str, part: &str, endings: &[&str]) -> bool {
     text.match_indices(part).any(|(at, _)| {
         let after = text.get(at + part.len()..).and_then(|after| after.chars().next());
-        if after.is_some_and(|letter| letter.is_ascii_alphanumeric() || "_-.".contains(letter)) {
+        if after.is_some_and(|character| character.is_ascii_alphanumeric() || "_-.".contains(character)) {
             return false;
         }
         let before = text.get(..at).unwrap_or_default();
@@ -209,38 +209,38 @@ fn names(text: &str, part: &str, endings: &[&str]) -> bool {
     })
 }
 
-/// The value without what editors of Windows put before it, if it is meant to be a JSON object.
+/// Returns the value without whitespace and the byte order mark of Windows editors, if it looks like a JSON object.
 fn json(value: &str) -> Option<&str> {
     let text = value.trim_start_matches('\u{feff}').trim();
     text.starts_with('{').then_some(text)
 }
 
-fn push(text: &mut String, new: &str, form: Form) {
-    for letter in new.chars() {
+fn push(text: &mut String, new: &str, form: Escaping) {
+    for character in new.chars() {
         match form {
-            Form::Url if !(letter.is_ascii_alphanumeric() || "-._~".contains(letter)) => {
+            Escaping::Url if !(character.is_ascii_alphanumeric() || "-._~".contains(character)) => {
                 let mut bytes = [0; 4];
-                for byte in letter.encode_utf8(&mut bytes).bytes() {
+                for byte in character.encode_utf8(&mut bytes).bytes() {
                     text.push_str(&format!("%{byte:02X}"));
                 }
             }
-            Form::Json if matches!(letter, '"' | '\\') => text.extend(['\\', letter]),
-            Form::Quoted if matches!(letter, '"' | '\\' | '$' | '`') => text.extend(['\\', letter]),
-            _ => text.push(letter),
+            Escaping::Json if matches!(character, '"' | '\\') => text.extend(['\\', character]),
+            Escaping::Quoted if matches!(character, '"' | '\\' | '$' | '`') => text.extend(['\\', character]),
+            _ => text.push(character),
         }
     }
 }
 
-/// The logins in URLs, wherever these stand, each with its scheme. JSON may write `\/` for `/`.
+/// Finds the credentials in all URLs in the value, each with its scheme. JSON may write `\/` for `/`.
 fn urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
-    let mut found = Vec::new();
+    let mut logins = Vec::new();
     for slashes in ["://", ":\\/\\/"] {
         for (colon, _) in value.match_indices(slashes) {
             let before = value.get(..colon).unwrap_or_default();
             let of_scheme = |c: &char| c.is_ascii_alphanumeric() || "+.-:".contains(*c);
             let scheme = colon - before.chars().rev().take_while(of_scheme).count();
             let begin = colon + slashes.len();
-            // A comment, often with the login of another place.
+            // Skip comments, which often hold the credentials of another environment.
             if before
                 .rsplit('\n')
                 .next()
@@ -259,67 +259,67 @@ fn urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
                     begin..begin + user.len(),
                     begin + user.len() + 1..begin + user.len() + 1 + password.len(),
                 )),
-                None => in_query(whole).map(|(user, password)| {
+                None => credentials_in_query(whole).map(|(user, password)| {
                     (
                         begin + user.start..begin + user.end,
                         begin + password.start..begin + password.end,
                     )
                 }),
             };
-            // `${DB_USER}:${DB_PASSWORD}@` is put together from others.
+            // `${DB_USER}:${DB_PASSWORD}@` only refers to other variables.
             let is_reference = |at: &Range<usize>| value.get(at.clone()).is_some_and(|text| text.starts_with('$'));
             let login = login.filter(|(user, password)| !is_reference(user) && !is_reference(password));
-            let login = login.and_then(|(user, password)| login_at(value, (user, password), Form::Url, kind));
+            let login = login.and_then(|(user, password)| login_at(value, (user, password), Escaping::Url, kind));
             let login = login.map(|login| Login {
                 place: host.rsplit('@').next().map(str::to_owned),
                 ..login
             });
-            found.extend(login.map(|login| (value.get(scheme..colon).unwrap_or_default(), login)));
+            logins.extend(login.map(|login| (value.get(scheme..colon).unwrap_or_default(), login)));
         }
     }
-    found
+    logins
 }
 
-/// `?user=…&password=…`, as JDBC writes it.
-fn in_query(url: &str) -> Option<(Range<usize>, Range<usize>)> {
+/// Finds the user and password in `?user=…&password=…`, as JDBC writes them.
+fn credentials_in_query(url: &str) -> Option<(Range<usize>, Range<usize>)> {
     let mut at = url.find('?')? + 1;
-    let mut places = BTreeMap::new();
+    let mut occurrences = BTreeMap::new();
     for part in url.get(at..)?.split('&') {
         if let Some((name, value)) = part.split_once('=') {
-            places.insert(name, at + name.len() + 1..at + name.len() + 1 + value.len());
+            occurrences.insert(name, at + name.len() + 1..at + name.len() + 1 + value.len());
         }
         at += part.len() + 1;
     }
-    Some((places.remove("user")?, places.remove("password")?))
+    Some((occurrences.remove("user")?, occurrences.remove("password")?))
 }
 
-fn login_at(value: &str, (user, password): (Range<usize>, Range<usize>), form: Form, kind: Kind) -> Option<Login> {
-    // Connection strings with semicolons know no escapes.
-    let escapes = form == Form::Plain && (!value.contains(';') || value.trim().contains('\n'));
+fn login_at(value: &str, (user, password): (Range<usize>, Range<usize>), form: Escaping, kind: Kind) -> Option<Login> {
+    // Connection strings with semicolons have no escapes.
+    let escapes = form == Escaping::Plain && (!value.contains(';') || value.trim().contains('\n'));
     let form_of = |at: &Range<usize>| match value.get(..at.start) {
-        Some(before) if escapes && before.ends_with('"') => Form::Quoted,
+        Some(before) if escapes && before.ends_with('"') => Escaping::Quoted,
         _ => form,
     };
-    let text = |at: &Range<usize>| plain(value.get(at.clone())?, form_of(at));
+    let text = |at: &Range<usize>| unescape(value.get(at.clone())?, form_of(at));
     let login = Login {
         user: match text(&user)?.as_str() {
             // `redis://:PASSWORD@HOST`
-            "" if kind == Kind::Redis && form == Form::Url => "default".to_owned(),
+            "" if kind == Kind::Redis && form == Escaping::Url => "default".to_owned(),
             "" => return None,
             user => user.to_owned(),
         },
         password: Password::new(&text(&password).filter(|password| !password.is_empty())?),
-        places: Vec::new(),
+        occurrences: Vec::new(),
         kind,
         place: None,
     };
-    let place = |at, what| Place {
+    let place = |at, what| Occurrence {
         form: form_of(&at),
         at,
         what,
     };
     Some(Login {
-        places: vec![
+        occurrences: vec![
             place(user, CredentialPart::User),
             place(password, CredentialPart::Password),
         ],
@@ -327,31 +327,31 @@ fn login_at(value: &str, (user, password): (Range<usize>, Range<usize>), form: F
     })
 }
 
-/// What `written` says.
-fn plain(written: &str, form: Form) -> Option<Zeroizing<String>> {
+/// Decodes the escapes in `raw`.
+fn unescape(raw: &str, form: Escaping) -> Option<Zeroizing<String>> {
     match form {
-        Form::Plain => Some(Zeroizing::new(written.to_owned())),
-        Form::Quoted => {
-            let mut text = Zeroizing::new(String::with_capacity(written.len()));
-            let mut letters = written.chars();
-            while let Some(letter) = letters.next() {
-                match letter {
+        Escaping::Plain => Some(Zeroizing::new(raw.to_owned())),
+        Escaping::Quoted => {
+            let mut text = Zeroizing::new(String::with_capacity(raw.len()));
+            let mut letters = raw.chars();
+            while let Some(character) = letters.next() {
+                match character {
                     '\\' => match letters.next()? {
                         'n' => text.push('\n'),
                         escaped @ ('"' | '\\' | '$' | '`') => text.push(escaped),
                         other => text.extend(['\\', other]),
                     },
-                    letter => text.push(letter),
+                    character => text.push(character),
                 }
             }
             Some(text)
         }
-        Form::Json => serde_json::from_str(&Zeroizing::new(format!("\"{written}\"")))
+        Escaping::Json => serde_json::from_str(&Zeroizing::new(format!("\"{raw}\"")))
             .ok()
             .map(Zeroizing::new),
-        Form::Url => {
-            let mut bytes = Zeroizing::new(Vec::with_capacity(written.len()));
-            let mut rest = written.bytes();
+        Escaping::Url => {
+            let mut bytes = Zeroizing::new(Vec::with_capacity(raw.len()));
+            let mut rest = raw.bytes();
             while let Some(byte) = rest.next() {
                 bytes.push(match byte {
                     b'%' => {
@@ -368,23 +368,23 @@ fn plain(written: &str, form: Form) -> Option<Zeroizing<String>> {
     }
 }
 
-/// The logins whose parts have names: a user and a password whose names begin alike, such as `PGUSER` and `PGPASSWORD`; or
-/// the only two of a group.
-fn named(value: &str, kind: Kind) -> Vec<Login> {
+/// Finds credentials in key-value pairs: a user and a password whose keys have the same prefix, such as `PGUSER` and
+/// `PGPASSWORD`, or the only user and password in a group.
+fn logins_in_pairs(value: &str, kind: Kind) -> Vec<Login> {
     let mut groups = Vec::new();
     let form = match json(value) {
         Some(json) => {
-            objects(json, value, &mut groups);
-            Form::Json
+            collect_json_strings(json, value, &mut groups);
+            Escaping::Json
         }
         None => {
             groups.push(pairs(value));
-            Form::Plain
+            Escaping::Plain
         }
     };
-    let mut found = Vec::new();
+    let mut logins = Vec::new();
     for group in groups {
-        let of = |endings: &[&str]| -> Vec<(String, Range<usize>)> {
+        let with_suffix = |endings: &[&str]| -> Vec<(String, Range<usize>)> {
             let begin = |(name, at): &(String, Range<usize>)| {
                 let name: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
                 let name = name.to_lowercase();
@@ -393,9 +393,9 @@ fn named(value: &str, kind: Kind) -> Vec<Login> {
             };
             group.iter().filter_map(begin).collect()
         };
-        let (users, passwords) = (of(&USERS), of(&PASSWORDS));
+        let (users, passwords) = (with_suffix(&USER_KEY_SUFFIXES), with_suffix(&PASSWORD_KEY_SUFFIXES));
         if let ([(_, user)], [(_, password)]) = (users.as_slice(), passwords.as_slice()) {
-            found.extend(login_at(value, (user.clone(), password.clone()), form, kind));
+            logins.extend(login_at(value, (user.clone(), password.clone()), form, kind));
             continue;
         }
         for (number, (begin, user)) in users.iter().enumerate() {
@@ -403,24 +403,24 @@ fn named(value: &str, kind: Kind) -> Vec<Login> {
             let mut own = passwords.iter().filter(|(other, _)| other == begin);
             // One password for several names of the user, or one for each, as in a file with sections.
             let own = own.clone().nth(earlier).or_else(|| own.next_back());
-            found.extend(own.and_then(|(_, password)| login_at(value, (user.clone(), password.clone()), form, kind)));
+            logins.extend(own.and_then(|(_, password)| login_at(value, (user.clone(), password.clone()), form, kind)));
         }
     }
-    found
+    logins
 }
 
-/// The texts in each JSON object, also in those within others.
-fn objects(json: &str, value: &str, groups: &mut Vec<Vec<(String, Range<usize>)>>) {
+/// Collects the string members of a JSON object, and of each nested object, as one group for each object.
+fn collect_json_strings(json: &str, value: &str, groups: &mut Vec<Vec<(String, Range<usize>)>>) {
     let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) else {
         return;
     };
     let mut texts = Vec::new();
     for (name, member) in members {
-        let written = member.get();
-        if written.starts_with('{') {
-            objects(written, value, groups);
-        } else if let Some(text) = written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-            // It is a part of `value`.
+        let raw = member.get();
+        if raw.starts_with('{') {
+            collect_json_strings(raw, value, groups);
+        } else if let Some(text) = raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            // `text` is a slice of `value`.
             let begin = text.as_ptr().addr() - value.as_ptr().addr();
             texts.push((name, begin..begin + text.len()));
         }
@@ -428,7 +428,7 @@ fn objects(json: &str, value: &str, groups: &mut Vec<Vec<(String, Range<usize>)>
     groups.push(texts);
 }
 
-/// `NAME=value` on lines of their own, or several on one line, between semicolons or spaces.
+/// Parses `NAME=value` pairs that are on separate lines, or on one line and separated by semicolons or spaces.
 fn pairs(value: &str) -> Vec<(String, Range<usize>)> {
     let ends: &[char] = match value.contains(';') {
         _ if value.trim().contains(['\n', '\r']) => &['\n', '\r'],
@@ -474,13 +474,13 @@ fn pairs(value: &str) -> Vec<(String, Range<usize>)> {
     found
 }
 
-/// The length of what stands between two quotes, the first of which begins `text`. `\"` does not end it.
+/// Returns the length of the quoted string at the start of `text`, without its quotes. `\"` does not close it.
 fn quoted(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     let within = text.get(1..)?;
-    within.char_indices().find_map(|(at, letter)| {
-        let ends = letter == quote && !escaped;
-        escaped = quote == '"' && letter == '\\' && !escaped;
+    within.char_indices().find_map(|(at, character)| {
+        let ends = character == quote && !escaped;
+        escaped = quote == '"' && character == '\\' && !escaped;
         ends.then_some(at)
     })
 }
@@ -489,7 +489,7 @@ fn quoted(text: &str, quote: char) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// Each value, and the same after a turn.
+    /// Pairs of a value before and after a rotation.
     const VALUES: [(&str, &str); 25] = [
         // The URL takes its password from the variable.
         (
@@ -589,7 +589,7 @@ mod tests {
     #[test]
     fn a_new_login_takes_the_place_of_the_old_one_and_nothing_else_changes() {
         for (value, expected) in VALUES {
-            let login = Login::find(value, Kind::Postgres).unwrap_or_else(|trouble| panic!("{value}: {trouble}"));
+            let login = Login::find(value, Kind::Postgres).unwrap_or_else(|error| panic!("{value}: {error}"));
             assert_eq!(
                 (login.user.as_str(), login.password.expose()),
                 ("shop", "s3cret"),
@@ -632,9 +632,9 @@ mod tests {
             "PGPASSWORD=x",
             "[1]",
         ] {
-            let trouble = refused(value);
+            let error = refused(value);
             assert_eq!(
-                trouble.message, "the value holds no user together with a password",
+                error.message, "the value holds no user together with a password",
                 "{value}"
             );
         }

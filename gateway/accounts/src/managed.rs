@@ -1,23 +1,24 @@
-//! A server and those that copy it, each with a session of the account that changes others.
+//! A primary server and its replicas, each with a session of the managing account.
 
 use tokio::time::{Instant, sleep};
 
 use crate::address::Address;
 use crate::password::Password;
 use crate::records::Database;
-use crate::server::{LOOK_EVERY, Server, WITHIN, log_in, prove};
-use crate::{AccountError, Fault};
+use crate::server::{POLL_INTERVAL, Server, SERVER_TIMEOUT, log_in, prove};
+use crate::{AccountError, ErrorCategory};
 
 type Replica = (Address, Box<dyn Server>);
 
-pub(crate) struct Managed {
-    /// Changes are made here.
+pub(crate) struct ManagedServers {
+    /// The primary, on which changes are made.
     pub(crate) server: Box<dyn Server>,
-    /// Those that do not tell of themselves. One that is away holds up only what depends on it.
+    /// The configured replicas, which the primary does not report itself. An unreachable replica blocks only the steps
+    /// that depend on it.
     replicas: Vec<Result<Replica, AccountError>>,
 }
 
-impl Managed {
+impl ManagedServers {
     pub(crate) async fn log_in(name: &str, database: &Database) -> Result<Self, AccountError> {
         let server = manager(name, database, &database.address).await?;
         let mut replicas = Vec::new();
@@ -28,70 +29,72 @@ impl Managed {
         Ok(Self { server, replicas })
     }
 
-    /// Who uses an account, one line for each program and host.
+    /// Lists the sessions of an account, with one line for each program and host.
     pub(crate) async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
         let mut all = self.server.sessions(account).await?;
         for replica in &mut self.replicas {
             match replica {
                 Ok((_, server)) => all.extend(server.sessions(account).await?),
-                Err(trouble) => return Err(unseen(trouble)),
+                Err(error) => return Err(replica_unavailable(error)),
             }
         }
         Ok(all)
     }
 
-    /// Waits until the replicas have a new password as well: programs would try it there at once.
+    /// Waits until the replicas accept a new password too, because programs would use it there immediately.
     pub(crate) async fn prove(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         for (address, _) in self.replicas.iter_mut().flatten() {
-            arrived(address, account, password).await?;
+            wait_for_password(address, account, password).await?;
         }
         Ok(())
     }
 
-    /// Ends an account's sessions, and lets nobody in with its password. Returns what keeps it from that on a replica.
+    /// Terminates an account's sessions and invalidates its password. Returns the error that prevented this on a
+    /// replica, if any.
     pub(crate) async fn shut_out(&mut self, account: &str) -> Result<Option<AccountError>, AccountError> {
         let password = Password::random();
         self.server.shut_out(account, &password).await?;
-        let mut left = None;
+        let mut replica_error = None;
         for replica in &mut self.replicas {
-            let done = match replica {
+            let result = match replica {
                 Ok((address, server)) => {
-                    // Until it has the new password, others get in with the old one. An account that is locked has none.
-                    let _ = arrived(address, account, &password).await;
+                    // Until the replica has the new password, the old one still works there. A locked account has no
+                    // password.
+                    let _ = wait_for_password(address, account, &password).await;
                     server.end_sessions(account, &password).await
                 }
-                Err(trouble) => Err(unseen(trouble)),
+                Err(error) => Err(replica_unavailable(error)),
             };
-            left = left.or(done.err());
+            replica_error = replica_error.or(result.err());
         }
-        Ok(left)
+        Ok(replica_error)
     }
 }
 
-/// Tries a password on a replica, which gets it a moment later than its primary.
-async fn arrived(address: &Address, account: &str, password: &Password) -> Result<(), AccountError> {
-    let until = Instant::now() + WITHIN;
+/// Waits until a replica accepts a password, which it receives a moment later than its primary.
+async fn wait_for_password(address: &Address, account: &str, password: &Password) -> Result<(), AccountError> {
+    let until = Instant::now() + SERVER_TIMEOUT;
     loop {
         match prove(address, account, password).await {
-            Err(trouble) if trouble.fault == Fault::Login && Instant::now() < until => sleep(LOOK_EVERY).await,
-            Err(trouble) if trouble.fault == Fault::Login => {
-                let told = format!(
+            Err(error) if error.fault == ErrorCategory::Login && Instant::now() < until => sleep(POLL_INTERVAL).await,
+            Err(error) if error.fault == ErrorCategory::Login => {
+                let message = format!(
                     "{address} has not got the new password of {account} after {} s",
-                    WITHIN.as_secs()
+                    SERVER_TIMEOUT.as_secs()
                 );
                 let next = "check that it still replicates from its primary; the next run continues. If it is permanently gone: the same \
                             symbolon database add with --replica none";
-                return Err(AccountError::new(told, next));
+                return Err(AccountError::new(message, next));
             }
-            done => return done,
+            result => return result,
         }
     }
 }
 
-fn unseen(trouble: &AccountError) -> AccountError {
+fn replica_unavailable(error: &AccountError) -> AccountError {
     AccountError {
         next: "if it is permanently gone: the same symbolon database add with --replica none".to_owned(),
-        ..trouble.clone()
+        ..error.clone()
     }
     .because("programs may use the account on this replica")
 }
@@ -102,17 +105,17 @@ pub(crate) async fn manager(
     address: &Address,
 ) -> Result<Box<dyn Server>, AccountError> {
     let mut opened = log_in(address, &database.user, &database.password).await;
-    if let (Err(trouble), Some(next)) = (&opened, &database.next)
-        && trouble.is_of_login()
+    if let (Err(error), Some(next)) = (&opened, &database.next)
+        && error.is_login_failure()
     {
         opened = log_in(address, &database.user, next).await;
     }
-    opened.map_err(|trouble| match trouble.is_of_login() {
+    opened.map_err(|error| match error.is_login_failure() {
         true => AccountError {
             next: format!("it is our own account there: run the same symbolon database add {name} again"),
-            fault: Fault::OwnLogin,
-            ..trouble
+            fault: ErrorCategory::ManagerLogin,
+            ..error
         },
-        false => trouble,
+        false => error,
     })
 }

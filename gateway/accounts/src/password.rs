@@ -6,35 +6,35 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-/// Letters and digits between two hyphens.
-const GROUP: usize = 8;
-const GROUPS: usize = 4;
+/// The number of letters and digits between two hyphens.
+const GROUP_LENGTH: usize = 8;
+const GROUP_COUNT: usize = 4;
 
-/// A password.
+/// A password, which is zeroized on drop and hidden from debug output.
 pub struct Password(Zeroizing<String>);
 
 impl Password {
-    /// A new one, of 190 random bits. It needs no quoting in URLs, JSON and shells, and has the hyphens that some servers
-    /// demand as special characters.
+    /// Generates a password with 190 random bits. It needs no quoting in URLs, JSON and shells, and has hyphens because
+    /// some servers require special characters.
     #[must_use]
     pub fn random() -> Self {
-        let mut text = Zeroizing::new(String::with_capacity((GROUP + 1) * GROUPS));
-        for group in 0..GROUPS {
+        let mut text = Zeroizing::new(String::with_capacity((GROUP_LENGTH + 1) * GROUP_COUNT));
+        for group in 0..GROUP_COUNT {
             if group > 0 {
                 text.push('-');
             }
-            Alphanumeric.append_string(&mut rand::rng(), &mut text, GROUP);
+            Alphanumeric.append_string(&mut rand::rng(), &mut text, GROUP_LENGTH);
         }
         Self(text)
     }
 
-    /// The password in `text`.
+    /// Copies `text` into a password.
     #[must_use]
     pub fn new(text: &str) -> Self {
         Self(Zeroizing::new(text.to_owned()))
     }
 
-    /// For whoever logs in with it, or publishes it.
+    /// Returns the plaintext, for logging in or for publishing it.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

@@ -1,7 +1,8 @@
-//! Rotations by a program of the user's own, for whatever this build does not know.
+//! Rotation by a user-supplied program, for services that this build does not support.
 //!
-//! No server keeps two processes apart here. So each claims the record before it calls the program, and waits for as long as
-//! another one could still be at work; what the program answered is in the record before anybody gets it.
+//! No database server provides a lock here. So each process claims the record before it calls the program, and waits
+//! for as long as another process could still be working. The program's result is stored in the record before it is
+//! published.
 
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -18,19 +19,20 @@ use zeroize::Zeroizing;
 
 use crate::AccountError;
 use crate::password::Password;
-use crate::records::{By, Call, Failed, Records, Rotation, busy, rotation, rotation_path, secret, text, write};
+use crate::records::{By, Call, Failed, Records, Rotation, contention_error, rotation, rotation_path, secret, text, write};
 use crate::turn::{Outcome, RotationRequest, Step};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The longest value that a program may print, bytes.
-const VALUE_MAX: usize = 64 * 1024;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum size of a value that a program may print, in bytes.
+const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// Where this machine keeps the programs. Records name them, and so choose only among those.
+/// The location and time limit of this machine's rotation programs. Records refer to programs by name, and so can
+/// choose only among these.
 #[derive(Debug)]
 pub struct Programs {
-    /// Folders; the first one that has a program counts.
+    /// The directories to search. The first that contains the program is used.
     pub folders: Vec<PathBuf>,
-    /// How long one may take.
+    /// How long a program may run.
     pub within: Duration,
 }
 
@@ -44,12 +46,12 @@ impl Default for Programs {
 }
 
 impl Programs {
-    /// The program with this name.
+    /// Returns the path of the program with this name.
     ///
     /// # Errors
-    /// It is missing, or others could change it.
+    /// Fails if the program is missing, or others could modify it.
     pub fn find(&self, name: &str) -> Result<PathBuf, AccountError> {
-        let places = || {
+        let searched_paths = || {
             let all = self
                 .folders
                 .iter()
@@ -57,11 +59,11 @@ impl Programs {
             all.collect::<Vec<_>>().join(" or ")
         };
         let is_name = !name.is_empty() && !name.starts_with('.') && !name.contains('/');
-        let found = self.folders.iter().map(|folder| folder.join(name));
-        let found = found.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
-        let Some((file, path)) = found.into_iter().find(|(file, _)| is_name && file.is_file()) else {
-            let told = format!("the machine that changes it has no program {name} for rotations");
-            return Err(AccountError::new(told, format!("put it here: {}", places())));
+        let candidates = self.folders.iter().map(|folder| folder.join(name));
+        let candidates = candidates.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
+        let Some((file, path)) = candidates.into_iter().find(|(file, _)| is_name && file.is_file()) else {
+            let message = format!("the machine that changes it has no program {name} for rotations");
+            return Err(AccountError::new(message, format!("put it here: {}", searched_paths())));
         };
         let shown = path.display();
         if file.permissions().mode() & 0o111 == 0 {
@@ -71,9 +73,9 @@ impl Programs {
             ));
         }
         if file.permissions().mode() & 0o022 != 0 || ![0, geteuid().as_raw()].contains(&file.uid()) {
-            let told = format!("others can change {shown}, which gets passwords");
+            let message = format!("others can change {shown}, which gets passwords");
             return Err(AccountError::new(
-                told,
+                message,
                 format!("chmod go-w {shown}, and let it belong to you or root"),
             ));
         }
@@ -81,23 +83,23 @@ impl Programs {
     }
 }
 
-/// One turn, as [`crate::turn::run`] does it. After a leak the program is called twice: it may let the value before the new
-/// one live.
+/// Runs one rotation, like [`crate::turn::run`]. After a leak, the program is called twice, because it may leave the
+/// previous value valid.
 pub(crate) async fn turn<R: Records>(
     records: &R,
     path: &str,
     (name, programs): (&str, &Programs),
-    asked: RotationRequest,
-    tell: &(impl Fn(Step) + Sync),
+    request: RotationRequest,
+    on_step: &(impl Fn(Step) + Sync),
 ) -> Result<Outcome, Failed<R::Error>> {
     let program = programs.find(name)?;
     let id = rand::random();
-    if let Some(due_ms) = claim(records, path, (asked, id), programs.within * 3, tell).await? {
+    if let Some(due_ms) = claim(records, path, (request, id), programs.within * 3, on_step).await? {
         return Ok(Outcome::NotDue(due_ms));
     }
-    let done = calls(records, path, (&program, programs.within), (id, asked), tell).await;
-    if done.is_err() {
-        // Nobody needs to wait for this process. Of two errors, the first says more.
+    let result = run_until_published(records, path, (&program, programs.within), (id, request), on_step).await;
+    if result.is_err() {
+        // Release the claim, so that nobody waits for this process. If that fails too, the first error says more.
         let _ = update(records, path, id, |rotation| {
             if let Some(call) = &mut rotation.call {
                 call.claim = None;
@@ -105,36 +107,36 @@ pub(crate) async fn turn<R: Records>(
         })
         .await;
     }
-    done.map(|()| Outcome::Replaced)
+    result.map(|()| Outcome::Replaced)
 }
 
-/// Claims the record, once no other process can be at work on it: claims hold that long. Nothing may be due then: returns when
-/// it will be.
+/// Claims the record as soon as no other process can be working on it. A claim lasts for `hold`. If no rotation is due
+/// by then, returns the time at which it will be.
 async fn claim<R: Records>(
     records: &R,
     path: &str,
-    (asked, id): (RotationRequest, u64),
+    (request, id): (RotationRequest, u64),
     hold: Duration,
-    tell: &(impl Fn(Step) + Sync),
+    on_step: &(impl Fn(Step) + Sync),
 ) -> Result<Option<u64>, Failed<R::Error>> {
-    let (mut seen, first) = rotation(records, path).await?;
+    let (mut seen_version, first) = rotation(records, path).await?;
     let mut until = Instant::now() + hold;
-    let mut has_told = false;
+    let mut has_reported = false;
     loop {
         let (version, mut rotation) = rotation(records, path).await?;
-        if version != seen {
-            (seen, until) = (version, Instant::now() + hold);
+        if version != seen_version {
+            (seen_version, until) = (version, Instant::now() + hold);
         }
         if rotation.call.as_ref().is_some_and(|call| call.claim.is_some()) && Instant::now() < until {
-            if !std::mem::replace(&mut has_told, true) {
-                tell(Step::Waits);
+            if !std::mem::replace(&mut has_reported, true) {
+                on_step(Step::Waits);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
-        let now = asked.leaked || asked.now && rotation.since_ms == first.since_ms;
-        if rotation.call.is_none() && !now && asked.now_ms < rotation.due_ms() {
-            // Whether it could be read and changed shows today, not when it is due.
+        let now = request.leaked || request.now && rotation.since_ms == first.since_ms;
+        if rotation.call.is_none() && !now && request.now_ms < rotation.due_ms() {
+            // Check the secret now, so that a problem shows before the rotation is due.
             text(&secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
@@ -142,8 +144,8 @@ async fn claim<R: Records>(
             Some(call) => Call { is_again: true, ..call },
             None => Call::new(),
         };
-        if asked.leaked {
-            // What is published already has leaked, too.
+        if request.leaked {
+            // A value that is already published has leaked too.
             if call.is_taken && secret(records, path).await?.value.expose() == call.value.expose().as_bytes() {
                 call = Call::new();
             }
@@ -157,13 +159,14 @@ async fn claim<R: Records>(
     }
 }
 
-/// Each step begins with what the record says, so that this also ends what a killed process began.
-async fn calls<R: Records>(
+/// Calls the program and publishes the new value. Each step starts from the record, so this also finishes what a killed
+/// process began.
+async fn run_until_published<R: Records>(
     records: &R,
     path: &str,
     program: (&Path, Duration),
-    (id, asked): (u64, RotationRequest),
-    tell: &(impl Fn(Step) + Sync),
+    (id, request): (u64, RotationRequest),
+    on_step: &(impl Fn(Step) + Sync),
 ) -> Result<(), Failed<R::Error>> {
     loop {
         let (_, rotation) = rotation(records, path).await?;
@@ -171,51 +174,51 @@ async fn calls<R: Records>(
         let call = rotation
             .call
             .filter(|call| call.claim == Some(id))
-            .ok_or_else(|| busy(path))?;
-        let kept = secret(records, path).await?;
+            .ok_or_else(|| contention_error(path))?;
+        let stored = secret(records, path).await?;
         if !call.is_taken {
-            tell(Step::Recorded);
-            let made = run(program, path, (&call.value, prints_value), text(&kept)?).await;
-            let made = match made {
-                // An earlier call may have set it, so that the service knows the present one no more.
+            on_step(Step::Recorded);
+            let new_value = run(program, path, (&call.value, prints_value), text(&stored)?).await;
+            let new_value = match new_value {
+                // An earlier call may have set the new value, so that the service no longer accepts the current one.
                 Err(_) if call.is_again && !prints_value => {
                     run(program, path, (&call.value, false), call.value.expose()).await?
                 }
-                made => made?,
+                new_value => new_value?,
             };
-            let value = made.as_ref().unwrap_or(&call.value);
-            let taken = |rotation: &mut Rotation| {
+            let value = new_value.as_ref().unwrap_or(&call.value);
+            let record_value = |rotation: &mut Rotation| {
                 if let Some(call) = &mut rotation.call {
                     (call.value, call.is_taken) = (Password::new(value.expose()), true);
                 }
             };
-            // Nobody else may know this value, so a cluster that is briefly away must not lose it.
+            // Nobody else may know this value, so a brief outage of the cluster must not lose it.
             let until = Instant::now() + program.1 / 2;
-            while let Err(error) = update(records, path, id, taken).await {
+            while let Err(error) = update(records, path, id, record_value).await {
                 if !matches!(error, Failed::Records(_)) || Instant::now() >= until {
                     return Err(error);
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
-            tell(Step::Changed);
+            on_step(Step::Changed);
             continue;
         }
         let value = SecretBytes::copy_from(call.value.expose().as_bytes());
-        if value.expose() != kept.value.expose() {
+        if value.expose() != stored.value.expose() {
             let written = records
-                .write(path, &value, &kept.content_type, Some(kept.version))
+                .write(path, &value, &stored.content_type, Some(stored.version))
                 .await;
             if !written.map_err(Failed::Records)? {
                 continue;
             }
         }
-        tell(Step::Published);
+        on_step(Step::Published);
         update(records, path, id, |rotation| {
             rotation.call = call.leaked.then(|| Call {
                 claim: Some(id),
                 ..Call::new()
             });
-            rotation.since_ms = asked.now_ms;
+            rotation.since_ms = request.now_ms;
         })
         .await?;
         if !call.leaked {
@@ -234,7 +237,7 @@ async fn update<R: Records>(
     loop {
         let (version, mut rotation) = rotation(records, path).await?;
         if rotation.call.as_ref().and_then(|call| call.claim) != Some(id) {
-            return Err(busy(path).into());
+            return Err(contention_error(path).into());
         }
         set(&mut rotation);
         if write(records, &rotation_path(path), &rotation, Some(version)).await? {
@@ -243,22 +246,23 @@ async fn update<R: Records>(
     }
 }
 
-/// Calls the program with the new value; returns another one if it makes that. All else that it prints goes to the user.
+/// Calls the program with the new value. Returns the value that the program generated instead, if any. All its other
+/// output goes to the user.
 async fn run(
     (program, within): (&Path, Duration),
     path: &str,
     (new, prints_value): (&Password, bool),
-    present: &str,
+    current: &str,
 ) -> Result<Option<Password>, AccountError> {
     let shown = program.display();
-    let broken = |error: io::Error| {
+    let io_error = |error: io::Error| {
         AccountError::new(
             format!("{shown}: {error}"),
             "a script begins with the program that reads it: #!/bin/sh",
         )
     };
     let mut command = Command::new(program);
-    command.env("SYMBOLON_VALUE", present).env("SYMBOLON_SECRET", path);
+    command.env("SYMBOLON_VALUE", current).env("SYMBOLON_SECRET", path);
     command
         .stdin(Stdio::piped())
         .stdout(if prints_value {
@@ -268,14 +272,14 @@ async fn run(
         })
         .process_group(0)
         .kill_on_drop(true);
-    let mut child = command.spawn().map_err(broken)?;
+    let mut child = command.spawn().map_err(io_error)?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     let mut input = child.stdin.take();
     let running = async {
         if let Some(input) = &mut input {
             let line = Zeroizing::new(format!("{}\n", new.expose()));
             match input.write_all(line.as_bytes()).await {
-                // It need not read that.
+                // The program does not have to read its input.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error),
                 _ => {}
             }
@@ -283,58 +287,59 @@ async fn run(
         drop(input);
         child.wait_with_output().await
     };
-    let ended = timeout(within, running).await;
-    // Nothing of it may change anything later.
+    let result = timeout(within, running).await;
+    // None of the program's processes may change anything later.
     if let Some(group) = group {
         let _ = kill_process_group(group, Signal::KILL);
     }
-    let Ok(output) = ended else {
-        let told = format!("{shown} takes longer than {} s", within.as_secs());
+    let Ok(output) = result else {
+        let message = format!("{shown} takes longer than {} s", within.as_secs());
         return Err(AccountError::new(
-            told,
+            message,
             "let it end sooner; it will be called again with the same new value",
         ));
     };
-    let output = output.map_err(broken)?;
+    let output = output.map_err(io_error)?;
     let printed = Zeroizing::new(output.stdout);
     if !output.status.success() {
-        let told = format!("{shown} failed ({})", output.status);
+        let message = format!("{shown} failed ({})", output.status);
         return Err(AccountError::new(
-            told,
+            message,
             "see its own message; it will be called again with the same new value",
         ));
     }
     let printed = std::str::from_utf8(&printed)
         .ok()
-        .filter(|text| text.len() <= VALUE_MAX);
+        .filter(|text| text.len() <= VALUE_BYTES_MAX);
     let printed = printed.ok_or_else(|| {
         AccountError::new(
             format!("{shown} printed no text, or more than 64 KiB"),
             "print the new value alone",
         )
     })?;
-    // Some programs need the last line end of a key in lines. Blanks around a short one belong to the program's output.
-    let made = match printed.trim() {
-        text if !text.contains('\n') && present.trim() == present => text,
+    // Some programs need the final newline of a multi-line key. Whitespace around a short key belongs to the program's
+    // output.
+    let new_value = match printed.trim() {
+        text if !text.contains('\n') && current.trim() == current => text,
         text if text.starts_with("-----BEGIN ") => printed.trim_start(),
         _ => printed.trim_end_matches(['\r', '\n']),
     };
-    if prints_value && let Some(what) = no_value(made, present) {
+    if prints_value && let Some(problem) = diagnose_bad_output(new_value, current) {
         return Err(AccountError::new(
-            format!("{shown} printed {what}, which is no new value"),
+            format!("{shown} printed {problem}, which is no new value"),
             format!(
                 "let it end with 1 when something fails, and write messages to its standard error; or, if that is a value: symbolon put {path} -"
             ),
         ));
     }
-    match made.is_empty() {
+    match new_value.is_empty() {
         true => Ok(None),
-        false => Ok(Some(Password::new(made))),
+        false => Ok(Some(Password::new(new_value))),
     }
 }
 
-/// Answers of servers, in words.
-const REFUSALS: [&str; 8] = [
+/// The reason phrases of common HTTP errors.
+const HTTP_ERROR_PHRASES: [&str; 8] = [
     "unauthorized",
     "forbidden",
     "not found",
@@ -344,8 +349,8 @@ const REFUSALS: [&str; 8] = [
     "bad gateway",
     "service unavailable",
 ];
-/// The members of an answer that only tells of an error.
-const OF_ERRORS: [&str; 14] = [
+/// The keys of a JSON response that only reports an error.
+const ERROR_RESPONSE_KEYS: [&str; 14] = [
     "error",
     "errors",
     "message",
@@ -362,7 +367,7 @@ const OF_ERRORS: [&str; 14] = [
     "documentation_url",
 ];
 
-/// Whether a member of an answer says nothing, as `"errors": []` does.
+/// Returns whether a JSON value is empty, as in `"errors": []`.
 fn is_empty(value: &serde_json::Value) -> bool {
     match value {
         serde_json::Value::Array(all) => all.is_empty(),
@@ -372,47 +377,48 @@ fn is_empty(value: &serde_json::Value) -> bool {
     }
 }
 
-/// What a program has printed in place of a value, judged by the `present` one: an error answer, or messages beside the value.
-fn no_value(made: &str, present: &str) -> Option<&'static str> {
-    const NOTHING: [&str; 8] = ["null", "undefined", "none", "nil", "nan", "true", "false", "error"];
+/// Describes what a program printed if it is not a plausible value, judging by the current one: an error response, or
+/// messages next to the value.
+fn diagnose_bad_output(new_value: &str, current: &str) -> Option<&'static str> {
+    const PLACEHOLDER_WORDS: [&str; 8] = ["null", "undefined", "none", "nil", "nan", "true", "false", "error"];
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text.trim_start_matches('\u{feff}')).ok();
     let has_pem = |text: &str| text.contains("-----BEGIN ");
-    let text = made.trim();
+    let text = new_value.trim();
     if text.is_empty() {
         return Some("nothing");
     }
-    if NOTHING.contains(&text.trim_matches(['"', '\'']).to_lowercase().as_str()) {
+    if PLACEHOLDER_WORDS.contains(&text.trim_matches(['"', '\'']).to_lowercase().as_str()) {
         return Some("what programs write for a missing value");
     }
-    if REFUSALS.contains(&text.to_lowercase().as_str()) {
+    if HTTP_ERROR_PHRASES.contains(&text.to_lowercase().as_str()) {
         return Some("an error answer");
     }
-    if let Some(made) = json(text).filter(|made| made.is_object() || made.is_array()) {
-        let says = |name: &str| made.get(name).is_some_and(|why| !is_empty(why));
-        let mut names = made.as_object().into_iter().flat_map(|made| made.keys());
-        let is_answer = made.is_object() && names.all(|name| OF_ERRORS.contains(&name.to_lowercase().as_str()));
-        return (says("error") || says("errors") || is_answer).then_some("an error answer");
+    if let Some(new_value) = json(text).filter(|new_value| new_value.is_object() || new_value.is_array()) {
+        let has_content = |name: &str| new_value.get(name).is_some_and(|member| !is_empty(member));
+        let mut names = new_value.as_object().into_iter().flat_map(|new_value| new_value.keys());
+        let is_error_response = new_value.is_object() && names.all(|name| ERROR_RESPONSE_KEYS.contains(&name.to_lowercase().as_str()));
+        return (has_content("error") || has_content("errors") || is_error_response).then_some("an error answer");
     }
     if text.starts_with("-----BEGIN ") {
         let last = text.lines().next_back().unwrap_or_default();
         return (!last.starts_with("-----END ")).then_some("a part of a key, or words behind it");
     }
-    // A value has the form of the one before it.
-    let is_less = json(present).is_some_and(|present| present.is_object())
-        || has_pem(text) && !has_pem(present)
-        || present.trim_start().starts_with("-----BEGIN ")
-        || text.contains(char::is_whitespace) && !present.trim().contains(char::is_whitespace);
-    is_less.then_some("words beside a value, or another kind of value than before")
+    // A new value must have the same form as the previous one.
+    let has_other_form = json(current).is_some_and(|current| current.is_object())
+        || has_pem(text) && !has_pem(current)
+        || current.trim_start().starts_with("-----BEGIN ")
+        || text.contains(char::is_whitespace) && !current.trim().contains(char::is_whitespace);
+    has_other_form.then_some("words beside a value, or another kind of value than before")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::no_value;
+    use super::diagnose_bad_output;
 
     #[test]
     fn what_a_failed_program_prints_is_no_value() {
         let pem = "-----BEGIN PRIVATE KEY-----\nMIIB\n-----END PRIVATE KEY-----";
-        for (made, present) in [
+        for (new_value, current) in [
             ("null", "SG.1"),
             ("\"null\"", "SG.1"),
             ("None", "SG.1"),
@@ -428,9 +434,9 @@ mod tests {
             ("warning: no TTY\n{\"key\": 1}", r#"{"key": 0}"#),
             (&format!("writing RSA key\n{pem}"), pem),
         ] {
-            assert!(no_value(made, present).is_some(), "{made}");
+            assert!(diagnose_bad_output(new_value, current).is_some(), "{new_value}");
         }
-        for (made, present) in [
+        for (new_value, current) in [
             ("SG.2", "SG.1"),
             (pem, "to be replaced"),
             (r#"{"key": "SG.2", "error": null}"#, "SG.1"),
@@ -442,7 +448,7 @@ mod tests {
             ("KEY=2\nID=1", "KEY=1\nID=1"),
             ("correct horse 2", "correct horse 1"),
         ] {
-            assert_eq!(no_value(made, present), None, "{made}");
+            assert_eq!(diagnose_bad_output(new_value, current), None, "{new_value}");
         }
     }
 }

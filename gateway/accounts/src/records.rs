@@ -1,4 +1,4 @@
-//! What is kept about databases and rotations, as JSON in secrets: they hold passwords.
+//! The records of databases and rotations. They are stored as JSON in secrets, because they hold passwords.
 
 use std::fmt;
 use std::future::Future;
@@ -11,25 +11,26 @@ use crate::AccountError;
 use crate::address::Address;
 use crate::password::Password;
 
-/// The folder with the databases.
+/// The folder of the database records.
 pub const DATABASES: &str = "rotation/databases";
-/// The folder with the rotations, each at its secret's path.
+/// The folder of the rotation records, each of which is stored under its secret's path.
 pub const ROTATIONS: &str = "rotation/secrets";
 
-/// Where the records and the secrets are.
+/// A versioned store for the records and for the secrets that are rotated.
 pub trait Records: Sync {
-    /// Why it failed.
+    /// The store's error type.
     type Error: fmt::Display + Send;
 
-    /// An error in one line, for the record.
+    /// Formats an error as one line, to be saved in a record.
     fn brief(error: &Self::Error) -> String {
         error.to_string()
     }
 
-    /// The latest version of the secret at `path`, if there is one.
+    /// Reads the latest version of the secret at `path`, if there is one.
     fn read(&self, path: &str) -> impl Future<Output = Result<Option<SecretVersion>, Self::Error>> + Send;
 
-    /// Writes a new version; returns false if another one than `after` is the latest. `None`: whatever is there.
+    /// Writes a new version. Returns false if `after` is not the latest version. With `None`, the write is
+    /// unconditional.
     fn write(
         &self,
         path: &str,
@@ -42,100 +43,100 @@ pub trait Records: Sync {
 /// A version of a secret.
 #[derive(Debug)]
 pub struct SecretVersion {
-    /// Its number.
+    /// The version number.
     pub version: u64,
-    /// Its value.
+    /// The secret's value.
     pub value: SecretBytes,
-    /// Its media type.
+    /// The value's media type.
     pub content_type: String,
 }
 
-/// Records, or what they are about, cannot be used.
+/// An error of the record store, or of the accounts that the records describe.
 #[derive(Debug, thiserror::Error)]
 pub enum Failed<E> {
     /// The records cannot be read or written.
     #[error("{0}")]
     Records(E),
-    /// Something else.
+    /// Any other error, such as an error of a database server.
     #[error("{0}")]
     Trouble(AccountError),
 }
 
 impl<E> From<AccountError> for Failed<E> {
-    fn from(trouble: AccountError) -> Self {
-        Self::Trouble(trouble)
+    fn from(error: AccountError) -> Self {
+        Self::Trouble(error)
     }
 }
 
-/// A database, and the account with which rotations change others there.
+/// The record of a database: its address, and the credentials of the managing account that changes other accounts.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Database {
-    /// Where it is.
+    /// The address of the primary.
     pub address: Address,
-    /// The account.
+    /// The managing account's name.
     pub user: String,
-    /// Its password.
+    /// The managing account's password.
     pub password: Password,
-    /// The one that is to follow. Until it has logged in, either may be the right one.
+    /// The managing account's next password. Until it has been used to log in, either password may be the valid one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Password>,
-    /// Servers that copy this one and do not tell of themselves, on which programs read.
+    /// The read replicas that the primary does not report itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<Address>,
 }
 
-/// How a secret's password is changed, and how far that is. A field that this build does not know is refused: writing the
-/// record would lose it.
+/// The record of a rotation: how a secret's password is changed, and the progress of the current change. Unknown fields
+/// are rejected, because rewriting the record would lose them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rotation {
-    /// What changes it.
+    /// The database or program that changes the secret.
     pub by: By,
-    /// The time between two turns, s.
+    /// The interval between two rotations, in seconds.
     pub every_s: u64,
-    /// When the account that works now was published, ms since 1970.
+    /// When the active account was published, in milliseconds since 1970.
     pub since_ms: u64,
-    /// Whether turns wait for somebody who asks for one.
+    /// Whether rotations happen only on request.
     #[serde(default)]
     pub paused: bool,
-    /// Whether somebody has asked for a turn that had to wait.
+    /// Whether a rotation was requested and had to wait.
     #[serde(default)]
     pub asked: bool,
-    /// The turn that is under way.
+    /// The database rotation that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<Turn>,
-    /// The call of a program that is under way.
+    /// The call of a rotation program that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<Call>,
-    /// When a program was last seen with the account that rests, ms since 1970, and which.
+    /// When a program was last seen using the idle account, in milliseconds since 1970, and which program it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<(u64, String)>,
-    /// Why the last attempt changed nothing.
+    /// The reason why the last attempt changed nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
-    /// The version of the secret whose login the server has refused, and when, ms since 1970. Each further try brings the account
-    /// nearer to being locked.
+    /// The version of the secret whose credentials the server rejected, and when, in milliseconds since 1970. Each
+    /// further attempt brings the account closer to being locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<(u64, u64)>,
 }
 
-/// What changes a secret.
+/// The method by which a secret is rotated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum By {
-    /// Two accounts of a database take turns.
+    /// Two accounts of a database alternate.
     Database {
-        /// Its name.
+        /// The database's name.
         name: String,
-        /// The account that was there first, and the one that takes turns with it.
+        /// The original account, and the twin that alternates with it.
         accounts: [String; 2],
     },
     /// A program on the machine that runs the rotation.
     Program {
-        /// Its name.
+        /// The program's name.
         name: String,
-        /// Whether it makes the new value, and prints it.
+        /// Whether the program generates the new value and prints it.
         #[serde(default)]
         prints_value: bool,
     },
@@ -151,7 +152,7 @@ impl fmt::Display for By {
 }
 
 impl By {
-    /// The database, if it is one.
+    /// Returns the database's name, or `None` for a program.
     #[must_use]
     pub fn database(&self) -> Option<&str> {
         match self {
@@ -161,22 +162,22 @@ impl By {
     }
 }
 
-/// A program is to take this value, or to make one.
+/// A call of a rotation program in progress, which either applies this value or generates its own.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Call {
     /// The new value.
     pub value: Password,
-    /// Whether the program has taken it, or made it.
+    /// Whether the program has applied or generated the value.
     #[serde(default)]
     pub is_taken: bool,
-    /// Whether the value before it has leaked, so that another call follows.
+    /// Whether the previous value has leaked, so that a second call follows.
     #[serde(default)]
     pub leaked: bool,
-    /// Who is at work on it.
+    /// The random id of the process that is working on the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<u64>,
-    /// Whether an earlier call broke off: the service may have the new value already.
+    /// Whether an earlier call was interrupted, so that the service may already have the new value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_again: bool,
 }
@@ -193,15 +194,16 @@ impl Call {
     }
 }
 
-/// The new password is here before the database learns it, so that no crash can lose it.
+/// A database rotation in progress. The new password is stored here before the database learns it, so that no crash can
+/// lose it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Turn {
-    /// The account that is to work next.
+    /// The account that becomes active next.
     pub account: String,
-    /// Its new password.
+    /// That account's new password.
     pub password: Password,
-    /// Whether the old login has leaked, and is to end at once.
+    /// Whether the old credentials have leaked, and must be revoked immediately.
     #[serde(default)]
     pub leaked: bool,
 }
@@ -226,13 +228,13 @@ impl Rotation {
         self.seen.as_ref().is_some_and(|(seen, _)| *seen > ms)
     }
 
-    /// Whether a change has begun and not ended.
+    /// Returns whether a rotation has started and not finished.
     #[must_use]
     pub fn is_under_way(&self) -> bool {
         self.turn.is_some() || self.call.is_some()
     }
 
-    /// When its next turn is due, ms since 1970.
+    /// Returns when the next rotation is due, in milliseconds since 1970.
     #[must_use]
     pub fn due_ms(&self) -> u64 {
         if self.asked {
@@ -242,52 +244,52 @@ impl Rotation {
     }
 }
 
-/// Reads a record, if there is one; also returns its version.
+/// Reads a record and its version, if the record exists.
 pub async fn find<R: Records, T: DeserializeOwned>(
     records: &R,
     path: &str,
 ) -> Result<Option<(u64, T)>, Failed<R::Error>> {
-    let Some(kept) = records.read(path).await.map_err(Failed::Records)? else {
+    let Some(stored) = records.read(path).await.map_err(Failed::Records)? else {
         return Ok(None);
     };
-    let record = serde_json::from_slice(kept.value.expose()).map_err(|bad| {
-        let place = format!("line {}, column {}", bad.line(), bad.column());
+    let record = serde_json::from_slice(stored.value.expose()).map_err(|error| {
+        let place = format!("line {}, column {}", error.line(), error.column());
         AccountError::new(
             format!("{path} is no record that this build can read"),
             "update symbolon",
         )
         .because(place)
     })?;
-    Ok(Some((kept.version, record)))
+    Ok(Some((stored.version, record)))
 }
 
-/// Writes a record; false if another version than `after` is the latest.
+/// Writes a record. Returns false if `after` is not the latest version.
 pub async fn write<R: Records>(
     records: &R,
     path: &str,
     record: &impl Serialize,
     after: Option<u64>,
 ) -> Result<bool, Failed<R::Error>> {
-    let json = serde_json::to_vec(record).map_err(|bad| AccountError::new(bad.to_string(), "update symbolon"))?;
+    let json = serde_json::to_vec(record).map_err(|error| AccountError::new(error.to_string(), "update symbolon"))?;
     let value = SecretBytes::from_vec(json);
     let written = records.write(path, &value, "application/json", after).await;
     written.map_err(Failed::Records)
 }
 
-/// Where the rotation of the secret at `path` is kept.
+/// Returns the path of the rotation record for the secret at `path`.
 #[must_use]
 pub fn rotation_path(path: &str) -> String {
     format!("{ROTATIONS}/{path}")
 }
 
-/// The rotation of the secret at `path`, and the version of its record.
+/// Reads the rotation record for the secret at `path`, and its version.
 pub async fn rotation<R: Records>(records: &R, path: &str) -> Result<(u64, Rotation), Failed<R::Error>> {
     let found = find(records, &rotation_path(path)).await?;
     let next = || format!("symbolon rotation add {path} --database NAME --every 30d");
     Ok(found.ok_or_else(|| AccountError::new(format!("nothing rotates {path}"), next()))?)
 }
 
-/// The database with this name.
+/// Reads the record of the database with this name.
 pub async fn database<R: Records>(records: &R, name: &str) -> Result<Database, Failed<R::Error>> {
     let found: Option<(u64, Database)> = find(records, &format!("{DATABASES}/{name}")).await?;
     let next = || format!("symbolon database add {name} postgres://ADMIN@HOST/DATABASE");
@@ -295,19 +297,19 @@ pub async fn database<R: Records>(records: &R, name: &str) -> Result<Database, F
     Ok(database)
 }
 
-/// The secret at `path`.
+/// Reads the secret at `path`, which must exist.
 pub(crate) async fn secret<R: Records>(records: &R, path: &str) -> Result<SecretVersion, Failed<R::Error>> {
-    let kept = records.read(path).await.map_err(Failed::Records)?;
+    let stored = records.read(path).await.map_err(Failed::Records)?;
     let next = || format!("symbolon put {path}");
-    Ok(kept.ok_or_else(|| AccountError::new(format!("there is nothing at {path}"), next()))?)
+    Ok(stored.ok_or_else(|| AccountError::new(format!("there is nothing at {path}"), next()))?)
 }
 
-pub(crate) fn text(kept: &SecretVersion) -> Result<&str, AccountError> {
-    std::str::from_utf8(kept.value.expose())
+pub(crate) fn text(stored: &SecretVersion) -> Result<&str, AccountError> {
+    std::str::from_utf8(stored.value.expose())
         .map_err(|_| AccountError::new("the value is no text in UTF-8", "symbolon put PATH @FILE --text"))
 }
 
-/// Changes a rotation, whoever else changes it meanwhile.
+/// Modifies a rotation record, and retries if others modify it concurrently.
 pub async fn change<R: Records>(
     records: &R,
     path: &str,
@@ -320,10 +322,10 @@ pub async fn change<R: Records>(
             return Ok(());
         }
     }
-    Err(busy(path).into())
+    Err(contention_error(path).into())
 }
 
-pub(crate) fn busy(path: &str) -> AccountError {
+pub(crate) fn contention_error(path: &str) -> AccountError {
     AccountError::new(
         format!("others change {path} or its rotation all the time"),
         "run the command again",

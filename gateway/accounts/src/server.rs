@@ -1,4 +1,4 @@
-//! What rotations need of a server, whatever it speaks.
+//! The operations that rotations need from every kind of server.
 
 use std::time::Duration;
 
@@ -10,61 +10,61 @@ use crate::mysql::Mysql;
 use crate::password::Password;
 use crate::postgres::Postgres;
 use crate::redis::Redis;
-use crate::{AccountError, Fault};
+use crate::{AccountError, ErrorCategory};
 
-/// A server that hangs must not hold up the rotations on others.
-pub(crate) const WITHIN: Duration = Duration::from_secs(30);
-/// How long a rotation waits for another one of the same account.
-pub(crate) const LOCKED_FOR: Duration = Duration::from_secs(60);
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Programs that are named.
+/// The timeout of each operation, so that a server that hangs does not block the rotations on other servers.
+pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a rotation waits for another rotation of the same account.
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum number of programs in a list of sessions.
 pub(crate) const PROGRAMS_MAX: usize = 20;
 
-/// A session that changes accounts. All errors say what is wrong there, and what to do.
+/// A session on a database server that can change accounts. Each error says what is wrong there, and what to do.
 #[async_trait]
 pub trait Server: Setup + Leases + Send {
-    /// Keeps all others from changing this account and its twin until this session ends. What is changed is changed through
-    /// this session: if this process hangs, the server ends it after a minute, and a late change cannot arrive.
+    /// Locks this account and its twin against other rotations until this session closes. All changes go through this
+    /// session. If this process hangs, the server closes the session after a minute, so a late change cannot arrive.
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError>;
 
-    /// Lets the twin do what the owner can, and the owner what the twin has made.
+    /// Gives the twin the owner's privileges, and gives the owner access to what the twin has created.
     async fn align(&mut self, owner: &str, twin: &str) -> Result<(), AccountError>;
 
-    /// Who uses an account, one line for each program and host.
+    /// Lists the sessions of an account, with one line for each program and host.
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError>;
 
-    /// Ends an account's sessions. This is its password.
+    /// Terminates an account's sessions. `password` is that account's password.
     async fn end_sessions(&mut self, account: &str, password: &Password) -> Result<(), AccountError>;
 
     /// Gives an account a new password.
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError>;
 
-    /// Whether an account's password ends within this time.
+    /// Returns whether an account's password expires within this time.
     async fn ends_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError>;
 
-    /// Lets an account's new password live for this long at least, if passwords of these two accounts expire. Elsewhere, a new
-    /// password has a new lifetime by itself.
+    /// Keeps an account's new password valid for at least this long, if the passwords of these two accounts expire. On
+    /// other servers, a new password gets a new lifetime automatically.
     async fn lives(&mut self, account: &str, other: &str, time: Duration) -> Result<(), AccountError>;
 
-    /// Ends an account's sessions, and lets nobody in without this new password.
+    /// Sets a new password, so that the old one no longer works, and terminates the account's sessions.
     async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), AccountError>;
 }
 
-/// What is done once: the account that changes others, and twins.
+/// The one-time setup of the managing account and of twins.
 #[async_trait]
 pub trait Setup {
-    /// Its product and version, such as `PostgreSQL 16.4`, unless it is too old.
+    /// Returns the product and version, such as `PostgreSQL 16.4`. Fails if the version is too old.
     async fn version(&mut self) -> Result<String, AccountError>;
 
     /// Fails unless this user may create accounts.
     async fn may_create(&mut self) -> Result<(), AccountError>;
 
-    /// Makes the account that changes others, or gives it a new password. Returns the accounts that it may change: those that
-    /// can log in and have no special rights, as far as this user may pass that on.
+    /// Creates the managing account, or gives it a new password. Returns the accounts that it may change: those that
+    /// can log in and have no special privileges, as far as this user may grant that.
     async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError>;
 
-    /// Takes the managing account out of the logins that it neither rotates nor lends, on servers where membership affects
-    /// how it logs in. Earlier builds made it a member of all. Returns the logins that it has left.
+    /// Removes the managing account from the logins that it neither rotates nor uses for leases, on servers where
+    /// membership affects how it logs in. Earlier builds made it a member of all. Returns the logins that it has left.
     async fn leave_unused(&mut self, _manager: &str, _lent: &[String]) -> Result<Vec<String>, AccountError> {
         Ok(Vec::new())
     }
@@ -72,43 +72,44 @@ pub trait Setup {
     /// Fails unless this user may change `account`, and joins it where that is necessary.
     async fn may_change(&mut self, account: &str) -> Result<(), AccountError>;
 
-    /// Whether `account` takes turns with `owner`.
+    /// Returns whether `account` is the twin that alternates with `owner`.
     async fn is_twin(&mut self, account: &str, owner: &str) -> Result<bool, AccountError>;
 
-    /// Makes an account that can do what `owner` can. Returns its password, unless it is there already: programs may use that.
-    /// Fails if an account of somebody else has this name.
+    /// Creates an account with the privileges of `owner`, and returns its password. Returns `None` if the twin already
+    /// exists, because programs may be using it. Fails if somebody else's account has this name.
     async fn make_twin(&mut self, owner: &str, twin: &str) -> Result<Option<Password>, AccountError>;
 }
 
-/// Logs in.
+/// Opens a session on a server.
 ///
 /// # Errors
-/// Says whether the host, the encryption, the database or the login is wrong.
+/// The error says whether the host, the encryption, the database or the credentials are wrong.
 pub async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Box<dyn Server>, AccountError> {
     Ok(match address.kind {
-        Kind::Postgres => Box::new(Postgres::for_work(address, user, password).await?),
+        Kind::Postgres => Box::new(Postgres::log_in_hardened(address, user, password).await?),
         Kind::Mysql => Box::new(Mysql::log_in(address, user, password).await?),
         Kind::Redis => Box::new(Redis::log_in(address, user, password).await?),
     })
 }
 
-/// Tries a password.
+/// Verifies a password by logging in.
 ///
 /// # Errors
-/// As [`log_in`]; but the server need not have room for another session, nor let this account use the database of `address`.
+/// Fails like [`log_in`], except that the server need not have room for another session, nor let this account use the
+/// database of `address`.
 pub(crate) async fn prove(address: &Address, user: &str, password: &Password) -> Result<(), AccountError> {
     let opened = match address.kind {
-        // It may be a pooler, whose other clients would get our settings.
+        // The server may be a pooler, whose other clients would get our settings.
         Kind::Postgres => Postgres::log_in(address, user, password).await.map(drop),
         _ => log_in(address, user, password).await.map(drop),
     };
     match opened {
-        Err(trouble) if trouble.fault == Fault::Session => Ok(()),
-        done => done,
+        Err(error) if error.fault == ErrorCategory::Session => Ok(()),
+        result => result,
     }
 }
 
-/// One line for each program and host, those with most sessions first.
+/// Summarizes sessions with one line for each program and host, starting with those that have the most sessions.
 pub(crate) fn lines(sessions: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
     let mut counts = std::collections::BTreeMap::<_, u32>::new();
     for session in sessions {
@@ -128,7 +129,7 @@ pub(crate) fn lines(sessions: impl IntoIterator<Item = (String, String)>) -> Vec
     counts.into_iter().take(PROGRAMS_MAX).map(line).collect()
 }
 
-/// Nobody's account of this name may be taken for a twin.
+/// Returns the error for an existing account that has the twin's name, but must not be mistaken for the twin.
 pub(crate) fn taken(address: &Address, twin: &str, mark: &str) -> AccountError {
     AccountError::new(
         format!("{address} has an account {twin} already, which others may use"),
@@ -136,15 +137,15 @@ pub(crate) fn taken(address: &Address, twin: &str, mark: &str) -> AccountError {
     )
 }
 
-pub(crate) fn late(address: &Address) -> AccountError {
+pub(crate) fn timeout_error(address: &Address) -> AccountError {
     let next = match address.tls {
         true => "check the server, and whether it encrypts on this port",
         false => "check the server, and whether it speaks in the clear on this port",
     };
-    AccountError::away(address, format!("no answer within {} s", WITHIN.as_secs()), next)
+    AccountError::away(address, format!("no answer within {} s", SERVER_TIMEOUT.as_secs()), next)
 }
 
 pub(crate) fn locked(owner: &str) -> AccountError {
-    let told = format!("another process changes {owner}, and does not finish");
-    AccountError::new(told, "see: symbolon rotation list")
+    let message = format!("another process changes {owner}, and does not finish");
+    AccountError::new(message, "see: symbolon rotation list")
 }

@@ -1,4 +1,5 @@
-//! One turn of a rotation. Killed after any step, the published login works, and the next call goes on from there.
+//! Runs one rotation (a *turn*). If the process is killed after any step, the published credentials still work, and the
+//! next call continues from there.
 
 use std::time::Duration;
 
@@ -7,98 +8,99 @@ use tokio::time::{sleep, timeout};
 
 use crate::address::Address;
 use crate::login::Login;
-use crate::managed::Managed;
+use crate::managed::ManagedServers;
 use crate::password::Password;
 use crate::program::{self, Programs};
 use crate::records::{
-    By, DATABASES, Database, Failed, Records, Rotation, SecretVersion, Turn, busy, change, database, find, rotation,
+    By, DATABASES, Database, Failed, Records, Rotation, SecretVersion, Turn, contention_error, change, database, find, rotation,
     rotation_path, secret, text, write,
 };
-use crate::server::{LOOK_EVERY, Server, prove};
-use crate::{AccountError, Fault};
+use crate::server::{POLL_INTERVAL, Server, prove};
+use crate::{AccountError, ErrorCategory};
 
-/// How long an account counts as used after a program was seen with it, ms.
-const SEEN_FOR_MS: u64 = 86_400_000;
-/// Between two tries of a login that the server has refused, ms.
-const TRIED_EVERY_MS: u64 = 86_400_000;
-/// How long the place in a value may take to answer; it need not be reachable from here.
-const REACHED_WITHIN: Duration = Duration::from_secs(3);
-/// Looks at the sessions before an account is taken for unused.
-const LOOKS: usize = 15;
-/// Passwords that are tried if a server accepts none.
-const TRIES: usize = 3;
+/// How long an account counts as used after a program was seen using it, in milliseconds.
+const RECENT_USE_MS: u64 = 86_400_000;
+/// The interval between two attempts with credentials that the server has rejected, in milliseconds.
+const REJECTED_LOGIN_RETRY_MS: u64 = 86_400_000;
+/// How long the server named in a secret's value may take to answer. It need not be reachable from here.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many times the sessions are checked before an account is considered unused.
+const SESSION_CHECKS: usize = 15;
+/// How many new passwords are tried if a server keeps rejecting them.
+const PASSWORD_ATTEMPTS_MAX: usize = 3;
 
-/// How long a new password must live: until the other account takes over, and while programs follow.
-fn lifetime(every_s: u64) -> Duration {
+/// Returns how long a new password must stay valid: until the other account takes over, and while programs switch to
+/// it.
+fn password_lifetime(every_s: u64) -> Duration {
     Duration::from_secs(every_s.saturating_mul(2))
 }
 
-/// How long before a password ends its turn is over.
-fn end(every_s: u64) -> Duration {
+/// Returns how long before its expiry a password is rotated.
+fn expiry_margin(every_s: u64) -> Duration {
     const WEEK_S: u64 = 7 * 86_400;
     Duration::from_secs(WEEK_S.min(every_s / 2))
 }
 
-/// What is asked of a turn.
+/// The options for one run of a rotation.
 #[derive(Debug, Clone, Copy)]
 pub struct RotationRequest {
-    /// Now, though it may not be due.
+    /// Whether to rotate now, even if the rotation is not due.
     pub now: bool,
-    /// The login that works now has leaked: it ends at once, with its sessions.
+    /// Whether the active credentials have leaked, in which case they and their sessions are revoked immediately.
     pub leaked: bool,
-    /// The time, ms since 1970.
+    /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
 }
 
-/// What a turn has just done.
+/// The step that a rotation has just completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The new password is in the records.
+    /// The new password is stored in the record.
     Recorded,
-    /// The database has it.
+    /// The database has the new password.
     Changed,
-    /// It has logged in.
+    /// A login with the new password has succeeded.
     Proved,
-    /// Programs get it.
+    /// The secret holds the new credentials, so programs get them.
     Published,
-    /// The old login, which has leaked, is of no use any more.
+    /// The old credentials, which have leaked, no longer work.
     Ended,
-    /// Nothing yet: another process may be at work on it.
+    /// The rotation is waiting, because another process may be working on it.
     Waits,
 }
 
 impl Step {
-    /// Those of each turn, in order.
+    /// The steps of every rotation, in order.
     pub const ALL: [Self; 4] = [Self::Recorded, Self::Changed, Self::Proved, Self::Published];
 }
 
-/// How a turn ended.
+/// The result of running a rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// This account works now.
+    /// The rotation succeeded, and this account is now active.
     Turned(String),
     /// A program has changed the value.
     Replaced,
-    /// Nothing was due before this time, ms since 1970.
+    /// No rotation is due before this time, in milliseconds since 1970.
     NotDue(u64),
-    /// It is paused.
+    /// The rotation is paused.
     Paused,
-    /// Programs still use the account whose turn it is, and would be cut off.
+    /// Programs still use the account whose password would change, and would be cut off.
     Waits {
-        /// The account.
+        /// The account that is still in use.
         account: String,
-        /// The programs.
+        /// The programs that use it, with one line for each program and host.
         sessions: Vec<String>,
     },
 }
 
-/// A login that rotates already: the path of its secret, its server, and the account that owns the tables.
+/// Credentials that are already rotated: the path of their secret, their server, and the account that owns the tables.
 pub type RotatingLogin = (String, Address, String);
 
-/// Rotates the login at `path` from now on, or changes how.
+/// Sets up rotation for the credentials at `path`, or changes its settings.
 ///
 /// # Errors
-/// Before anything is changed: the value holds no login, or it does not work on this database.
+/// Fails before changing anything if the value holds no credentials, or they do not work on this database.
 pub async fn add<R: Records>(
     records: &R,
     path: &str,
@@ -107,10 +109,11 @@ pub async fn add<R: Records>(
     now_ms: u64,
 ) -> Result<Rotation, Failed<R::Error>> {
     let database: Database = database(records, name).await?;
-    let (kept, login) = published(records, path, &database).await?;
-    only_one(records, path, text(&kept)?, &database).await?;
-    let mut server = Managed::log_in(name, &database).await?.server;
-    // Rotated before, the twin may be at work now; or it was, and somebody has dropped it.
+    let (stored, login) = read_published(records, path, &database).await?;
+    reject_second_rotation(records, path, text(&stored)?, &database).await?;
+    let mut server = ManagedServers::log_in(name, &database).await?.server;
+    // If the secret was rotated before, the twin may be active now, or somebody may have dropped it while it was
+    // active.
     let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
     let was_twin = known
         .is_some_and(|(_, known)| matches!(known.by, By::Database { accounts: [_, twin], .. } if twin == login.user));
@@ -120,62 +123,62 @@ pub async fn add<R: Records>(
     };
     server.may_change(owner).await?;
     let proof = prove(&database.address, &login.user, &login.password).await;
-    let proof = proof.map_err(|trouble| trouble.because(format!("this is the login at {path}")));
-    let dead = match proof {
-        Err(trouble) if was_twin && trouble.is_of_login() => Some(trouble),
+    let proof = proof.map_err(|cause| cause.because(format!("this is the login at {path}")));
+    let login_error = match proof {
+        Err(cause) if was_twin && cause.is_login_failure() => Some(cause),
         proof => proof.map(|()| None)?,
     };
     if let Some((other, _, _)) = others
         .iter()
-        .find(|(other, address, account)| other != path && address.is_server_of(&database.address) && account == owner)
+        .find(|(other, address, account)| other != path && address.is_same_server(&database.address) && account == owner)
     {
-        let told = format!("{other} holds the same login, and would not learn of the new password");
+        let message = format!("{other} holds the same login, and would not learn of the new password");
         let next = format!("let all programs read {other}, or give this one an account of its own");
-        return Err(AccountError::new(told, next).into());
+        return Err(AccountError::new(message, next).into());
     }
     let twin = &format!("{owner}_2");
     let by = By::Database {
         name: name.to_owned(),
         accounts: [owner.to_owned(), twin.clone()],
     };
-    // Where programs log in, our own account is known, too, unless that is another server.
-    if let Some(there) = login.elsewhere(&database.address)
-        && let Ok(Err(trouble)) = timeout(REACHED_WITHIN, prove(&there, &database.user, &database.password)).await
-        && trouble.fault == Fault::Login
+    // The managing account must also be known at the address that programs use. Otherwise that is another server.
+    if let Some(program_address) = login.elsewhere(&database.address)
+        && let Ok(Err(cause)) = timeout(PROBE_TIMEOUT, prove(&program_address, &database.user, &database.password)).await
+        && cause.fault == ErrorCategory::Login
     {
-        let told = format!(
-            "programs with the login at {path} go to {there}, which does not know the accounts of {}",
+        let message = format!(
+            "programs with the login at {path} go to {program_address}, which does not know the accounts of {}",
             database.address
         );
         let next =
             "name the database of that server; if it is a pooler, let it ask the server for passwords (auth_query)";
-        return Err(AccountError::new(told, next).into());
+        return Err(AccountError::new(message, next).into());
     }
     // It must be possible to write the other login into the value.
-    login.replaced(text(&kept)?, twin, &Password::random())?;
+    login.replaced(text(&stored)?, twin, &Password::random())?;
     server.lock(owner).await?;
-    let made = server.make_twin(owner, twin).await?;
-    if let (None, Some(trouble)) = (&made, &dead) {
-        return Err(trouble.clone().into());
+    let twin_password = server.make_twin(owner, twin).await?;
+    if let (None, Some(cause)) = (&twin_password, &login_error) {
+        return Err(cause.clone().into());
     }
     server.align(owner, twin).await?;
-    server.lives(twin, owner, lifetime(every_s)).await?;
-    if let Some(password) = made {
+    server.lives(twin, owner, password_lifetime(every_s)).await?;
+    if let Some(password) = twin_password {
         prove(&database.address, twin, &password).await?;
-        if dead.is_some() {
+        if login_error.is_some() {
             let turn = Turn {
                 account: twin.clone(),
                 password,
                 leaked: false,
             };
-            publish(records, path, &turn, (kept, &login), &database).await?;
+            publish(records, path, &turn, (stored, &login), &database).await?;
         }
     }
-    keep(records, path, by, (every_s, now_ms)).await
+    save_rotation(records, path, by, (every_s, now_ms)).await
 }
 
-/// Fails if another login in the value rotates: each secret has one rotation.
-async fn only_one<R: Records>(records: &R, path: &str, value: &str, on: &Database) -> Result<(), Failed<R::Error>> {
+/// Fails if other credentials in the value are already rotated, because each secret has only one rotation.
+async fn reject_second_rotation<R: Records>(records: &R, path: &str, value: &str, on: &Database) -> Result<(), Failed<R::Error>> {
     let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
     if let Some((
         _,
@@ -188,16 +191,17 @@ async fn only_one<R: Records>(records: &R, path: &str, value: &str, on: &Databas
         && other.address.kind != on.address.kind
         && Login::find(value, other.address.kind).is_ok_and(|login| accounts.contains(&login.user))
     {
-        let told = format!("another login at {path} rotates already, on {name}");
-        return Err(AccountError::new(told, "keep each login in a secret of its own").into());
+        let message = format!("another login at {path} rotates already, on {name}");
+        return Err(AccountError::new(message, "keep each login in a secret of its own").into());
     }
     Ok(())
 }
 
-/// Lets this program change the secret at `path` from now on, or changes how often. Without `programs`, it runs on another machine.
+/// Sets up rotation of the secret at `path` by this program, or changes its interval. If `programs` is `None`, the
+/// program runs on another machine.
 ///
 /// # Errors
-/// There is no such program or no such secret.
+/// Fails if the program or the secret does not exist.
 pub async fn add_program<R: Records>(
     records: &R,
     path: &str,
@@ -205,32 +209,33 @@ pub async fn add_program<R: Records>(
     every_s: u64,
     now_ms: u64,
 ) -> Result<Rotation, Failed<R::Error>> {
-    programs.map(|here| here.find(name)).transpose()?;
-    let kept = secret(records, path).await?;
-    if !prints_value && is_composed(text(&kept)?) {
-        let told =
+    programs.map(|local| local.find(name)).transpose()?;
+    let stored = secret(records, path).await?;
+    if !prints_value && is_structured(text(&stored)?) {
+        let message =
             format!("{path} holds more than a password, and one new random value would take the place of all of it");
         let next =
             "keep the password in a secret of its own; or let the program print the whole new value: --prints-value";
-        return Err(AccountError::new(told, next).into());
+        return Err(AccountError::new(message, next).into());
     }
     let by = By::Program {
         name: name.to_owned(),
         prints_value,
     };
-    keep(records, path, by, (every_s, now_ms)).await
+    save_rotation(records, path, by, (every_s, now_ms)).await
 }
 
-/// Whether a value is JSON, an address, or lines with names.
-fn is_composed(value: &str) -> bool {
+/// Returns whether a value is JSON, a URL, or lines of key-value pairs.
+fn is_structured(value: &str) -> bool {
     let value = value.trim();
     value.starts_with('{')
         || value.contains("://")
         || value.contains('\n') && value.contains('=') && !value.starts_with("-----")
 }
 
-/// Writes the record; one that changes the same in the same way only gets another interval.
-async fn keep<R: Records>(
+/// Writes the rotation record. An existing record with the same accounts or program keeps its state, and gets the new
+/// interval.
+async fn save_rotation<R: Records>(
     records: &R,
     path: &str,
     by: By,
@@ -245,8 +250,8 @@ async fn keep<R: Records>(
         .as_ref()
         .filter(|(_, known)| known.is_under_way() && !same(&known.by))
     {
-        let told = format!("a change of {path} by {} is under way", known.by);
-        return Err(AccountError::new(told, format!("let it finish: symbolon rotation run {path}")).into());
+        let message = format!("a change of {path} by {} is under way", known.by);
+        return Err(AccountError::new(message, format!("let it finish: symbolon rotation run {path}")).into());
     }
     if known.is_some_and(|(_, known)| same(&known.by)) {
         let set = |rotation: &mut Rotation| {
@@ -260,119 +265,120 @@ async fn keep<R: Records>(
     Ok(rotation(records, path).await?.1)
 }
 
-/// Does what is due for the secret at `path`, or what an earlier call left undone.
+/// Rotates the secret at `path` if that is due, or finishes what an earlier call left undone.
 ///
 /// # Errors
-/// The records or the database cannot be used. The rotation's record says why, for `rotation list`.
+/// Fails if the records or the database cannot be used. The reason is saved in the rotation's record, for
+/// `rotation list`.
 pub async fn run<R: Records>(
     records: &R,
     programs: &Programs,
     path: &str,
-    asked: RotationRequest,
-    tell: &(impl Fn(Step) + Sync),
+    request: RotationRequest,
+    on_step: &(impl Fn(Step) + Sync),
 ) -> Result<Outcome, Failed<R::Error>> {
     let (_, before) = rotation(records, path).await?;
-    if before.paused && !asked.now {
+    if before.paused && !request.now {
         return Ok(Outcome::Paused);
     }
-    let done = match &before.by {
-        By::Database { name, accounts } => turn(records, path, asked, (name, accounts, before.since_ms), tell).await,
-        By::Program { name, .. } => program::turn(records, path, (name, programs), asked, tell).await,
+    let result = match &before.by {
+        By::Database { name, accounts } => turn(records, path, request, (name, accounts, before.since_ms), on_step).await,
+        By::Program { name, .. } => program::turn(records, path, (name, programs), request, on_step).await,
     };
-    let is_due = before.is_under_way() || asked.now_ms >= before.due_ms();
-    let held_up = match &done {
+    let is_due = before.is_under_way() || request.now_ms >= before.due_ms();
+    let held_up = match &result {
         Ok(Outcome::Waits { account, sessions }) => Some(format!("{account} is still used by {}", sessions.join(", "))),
         Ok(_) => None,
-        // It may be back long before it matters.
-        Err(Failed::Trouble(trouble)) if trouble.fault == Fault::Away && !is_due => None,
-        Err(Failed::Trouble(trouble)) => Some(trouble.brief()),
+        // The server may be back long before the rotation is due.
+        Err(Failed::Trouble(cause)) if cause.fault == ErrorCategory::Unreachable && !is_due => None,
+        Err(Failed::Trouble(cause)) => Some(cause.brief()),
         Err(Failed::Records(error)) => Some(R::brief(error)),
     };
     if held_up != before.held_up {
-        let told = change(records, path, |rotation| rotation.held_up.clone_from(&held_up)).await;
+        let saved = change(records, path, |rotation| rotation.held_up.clone_from(&held_up)).await;
         // Of two errors, the first says more.
-        if done.is_ok() {
-            told?;
+        if result.is_ok() {
+            saved?;
         }
     }
-    done
+    result
 }
 
 async fn turn<R: Records>(
     records: &R,
     path: &str,
-    asked: RotationRequest,
+    request: RotationRequest,
     (name, accounts, since_ms): (&str, &[String; 2], u64),
-    tell: &(impl Fn(Step) + Sync),
+    on_step: &(impl Fn(Step) + Sync),
 ) -> Result<Outcome, Failed<R::Error>> {
     let [owner, twin] = accounts;
     let database = database(records, name).await?;
-    let mut managed = Managed::log_in(name, &database).await?;
+    let mut managed = ManagedServers::log_in(name, &database).await?;
     managed.server.lock(owner).await?;
-    // Another process may have worked on it until now. Then nobody needs a second turn, except after a leak: the account that
-    // rests now may be the one that leaked.
+    // Another process may have rotated the secret while we waited for the lock. A second rotation is then unnecessary,
+    // except after a leak, because the account that is idle now may be the one that leaked.
     let (version, mut rotation) = rotation(records, path).await?;
-    let now = asked.leaked || asked.now && rotation.since_ms == since_ms;
-    let (kept, login) = published(records, path, &database).await?;
-    let rests = match &login.user {
+    let now = request.leaked || request.now && rotation.since_ms == since_ms;
+    let (stored, login) = read_published(records, path, &database).await?;
+    let idle_account = match &login.user {
         user if user == owner => twin.clone(),
         user if user == twin => owner.clone(),
         user => {
-            let told = format!("{path} holds the login of {user}, which is neither {owner} nor {twin}");
+            let message = format!("{path} holds the login of {user}, which is neither {owner} nor {twin}");
             let next = format!("symbolon rotation add {path} --database {name} --every …");
-            return Err(AccountError::new(told, next).into());
+            return Err(AccountError::new(message, next).into());
         }
     };
     managed.server.align(owner, twin).await?;
     let is_published = |turn: &Turn| turn.account == login.user && turn.password.expose() == login.password.expose();
-    // A turn that began before the leak, or is published already, does not end what leaked.
+    // A rotation that began before the leak, or is already published, does not revoke the leaked credentials.
     rotation.turn = rotation
         .turn
-        .filter(|turn| !asked.leaked || turn.leaked && !is_published(turn));
+        .filter(|turn| !request.leaked || turn.leaked && !is_published(turn));
     if rotation.turn.is_none() {
-        let is_due = now || asked.now_ms >= rotation.due_ms();
-        let is_due = is_due || managed.server.ends_within(&login.user, end(rotation.every_s)).await?;
+        let is_due = now || request.now_ms >= rotation.due_ms();
+        let is_due = is_due || managed.server.ends_within(&login.user, expiry_margin(rotation.every_s)).await?;
         let next = format!("symbolon rotation run {path}");
-        let tried_ms = rotation.refused.filter(|(version, _)| *version == kept.version);
+        let tried_ms = rotation.refused.filter(|(version, _)| *version == stored.version);
         if !is_due
-            && tried_ms.is_some_and(|(_, tried_ms)| asked.now_ms < tried_ms.saturating_add(TRIED_EVERY_MS))
-            && let Some(told) = &rotation.held_up
+            && tried_ms.is_some_and(|(_, tried_ms)| request.now_ms < tried_ms.saturating_add(REJECTED_LOGIN_RETRY_MS))
+            && let Some(previous_error) = &rotation.held_up
         {
-            return Err(AccountError::new(told, next).into());
+            return Err(AccountError::new(previous_error, next).into());
         }
-        // Somebody may have changed it by hand.
+        // Somebody may have changed the password by hand.
         let proof = prove(&database.address, &login.user, &login.password).await;
         let refused = match proof {
-            Err(trouble) if trouble.is_of_login() => Some(trouble),
+            Err(cause) if cause.is_login_failure() => Some(cause),
             proof => proof.map(|()| None)?,
         };
         if !is_due {
-            if let Some(trouble) = refused {
-                if trouble.fault == Fault::Login {
+            if let Some(cause) = refused {
+                if cause.fault == ErrorCategory::Login {
                     change(records, path, |rotation| {
-                        rotation.refused = Some((kept.version, asked.now_ms))
+                        rotation.refused = Some((stored.version, request.now_ms))
                     })
                     .await?;
                 }
-                let dead = AccountError::new(format!("the login at {path} does not work"), next);
-                return Err(dead.because(trouble.brief()).into());
+                let login_error = AccountError::new(format!("the login at {path} does not work"), next);
+                return Err(login_error.because(cause.brief()).into());
             }
-            let seen = managed.sessions(&rests).await?.into_iter().next();
+            let seen = managed.sessions(&idle_account).await?.into_iter().next();
             if let Some(program) =
-                seen.filter(|_| !rotation.was_used_since(asked.now_ms.saturating_sub(SEEN_FOR_MS / 4)))
+                seen.filter(|_| !rotation.was_used_since(request.now_ms.saturating_sub(RECENT_USE_MS / 4)))
             {
-                let seen = |rotation: &mut Rotation| rotation.seen = Some((asked.now_ms, program.clone()));
+                let seen = |rotation: &mut Rotation| rotation.seen = Some((request.now_ms, program.clone()));
                 change(records, path, seen).await?;
             }
             return Ok(Outcome::NotDue(rotation.due_ms()));
         }
-        // After a leak, nothing waits for them.
-        let mut sessions = match asked.leaked {
+        // After a leak, the rotation does not wait for open sessions.
+        let mut sessions = match request.leaked {
             true => Vec::new(),
-            false => managed.sessions(&rests).await?,
+            false => managed.sessions(&idle_account).await?,
         };
         if !now {
-            sessions = still_used(&mut managed, &rests, (sessions, &rotation), asked.now_ms).await?;
+            sessions = recent_sessions(&mut managed, &idle_account, (sessions, &rotation), request.now_ms).await?;
         }
         let is_free = sessions.is_empty();
         if !is_free && refused.is_none() {
@@ -380,142 +386,142 @@ async fn turn<R: Records>(
                 change(records, path, |rotation| rotation.asked = true).await?;
             }
             return Ok(Outcome::Waits {
-                account: rests,
+                account: idle_account,
                 sessions,
             });
         }
-        if asked.leaked {
-            managed.shut_out(&rests).await?;
+        if request.leaked {
+            managed.shut_out(&idle_account).await?;
         }
         rotation.turn = Some(Turn {
-            // If programs use the other one, the one that works no more is mended.
-            account: if is_free { rests } else { login.user.clone() },
+            // If programs use the idle account, the published account, which no longer works, is repaired instead.
+            account: if is_free { idle_account } else { login.user.clone() },
             password: Password::random(),
-            leaked: asked.leaked,
+            leaked: request.leaked,
         });
         if !write(records, &rotation_path(path), &rotation, Some(version)).await? {
-            return Err(busy(path).into());
+            return Err(contention_error(path).into());
         }
-        tell(Step::Recorded);
+        on_step(Step::Recorded);
     }
     let Some(turn) = &mut rotation.turn else {
-        return Err(busy(path).into());
+        return Err(contention_error(path).into());
     };
     if !is_published(turn) {
         let server = &mut *managed.server;
-        accepted(records, path, server, turn).await?;
+        set_acceptable_password(records, path, server, turn).await?;
         let other = if turn.account == *owner { twin } else { owner };
-        server.lives(&turn.account, other, lifetime(rotation.every_s)).await?;
-        tell(Step::Changed);
+        server.lives(&turn.account, other, password_lifetime(rotation.every_s)).await?;
+        on_step(Step::Changed);
         prove(&database.address, &turn.account, &turn.password).await?;
         managed.prove(&turn.account, &turn.password).await?;
-        tell(Step::Proved);
-        publish(records, path, turn, (kept, &login), &database).await?;
-        tell(Step::Published);
+        on_step(Step::Proved);
+        publish(records, path, turn, (stored, &login), &database).await?;
+        on_step(Step::Published);
     }
     if turn.leaked {
         let old = if turn.account == *owner { twin } else { owner };
-        if let Some(trouble) = managed.shut_out(old).await? {
-            return Err(trouble.into());
+        if let Some(cause) = managed.shut_out(old).await? {
+            return Err(cause.into());
         }
-        tell(Step::Ended);
+        on_step(Step::Ended);
     }
-    let done = |rotation: &mut Rotation| {
-        // Unless this process has slept, and another one is at work.
+    let mark_finished = |rotation: &mut Rotation| {
+        // The record may belong to another process if this one was suspended.
         if rotation
             .turn
             .as_ref()
-            .is_some_and(|kept| kept.password.expose() == turn.password.expose())
+            .is_some_and(|stored| stored.password.expose() == turn.password.expose())
         {
             (rotation.turn, rotation.seen) = (None, None);
-            (rotation.asked, rotation.since_ms) = (false, asked.now_ms);
+            (rotation.asked, rotation.since_ms) = (false, request.now_ms);
             rotation.refused = None;
         }
     };
-    change(records, path, done).await?;
+    change(records, path, mark_finished).await?;
     Ok(Outcome::Turned(turn.account.clone()))
 }
 
-/// Who uses an account whose turn has come by itself. Some programs connect for each request, with the login that they had at
-/// their start: it looks for a while, and earlier runs have looked, too.
-async fn still_used(
-    managed: &mut Managed,
+/// Returns the sessions of an account whose scheduled rotation is due. Some programs connect for each request, with the
+/// credentials that they read at startup. So this polls for a while, and also counts what earlier runs have seen.
+async fn recent_sessions(
+    managed: &mut ManagedServers,
     account: &str,
     (mut sessions, rotation): (Vec<String>, &Rotation),
     now_ms: u64,
 ) -> Result<Vec<String>, AccountError> {
-    for _ in 0..LOOKS {
+    for _ in 0..SESSION_CHECKS {
         if !sessions.is_empty() {
             return Ok(sessions);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         sessions = managed.sessions(account).await?;
     }
     let earlier = rotation
         .seen
         .iter()
-        .filter(|_| rotation.was_used_since(now_ms.saturating_sub(SEEN_FOR_MS)));
+        .filter(|_| rotation.was_used_since(now_ms.saturating_sub(RECENT_USE_MS)));
     sessions.extend(earlier.map(|(_, program)| program.clone()));
     Ok(sessions)
 }
 
-/// Gives the account its new password, or another one if the server does not accept that.
-async fn accepted<R: Records>(
+/// Sets the account's new password, and generates another one if the server rejects it.
+async fn set_acceptable_password<R: Records>(
     records: &R,
     path: &str,
     server: &mut dyn Server,
     turn: &mut Turn,
 ) -> Result<(), Failed<R::Error>> {
-    for _ in 1..TRIES {
+    for _ in 1..PASSWORD_ATTEMPTS_MAX {
         match server.set_password(&turn.account, &turn.password).await {
-            Err(trouble) if trouble.fault == Fault::NewPassword => {}
-            done => return Ok(done?),
+            Err(cause) if cause.fault == ErrorCategory::NewPassword => {}
+            result => return Ok(result?),
         }
         turn.password = Password::random();
-        let same = |rotation: &mut Rotation| {
-            if let Some(kept) = &mut rotation.turn {
-                kept.password = Password::new(turn.password.expose());
+        let store_password = |rotation: &mut Rotation| {
+            if let Some(stored) = &mut rotation.turn {
+                stored.password = Password::new(turn.password.expose());
             }
         };
-        change(records, path, same).await?;
+        change(records, path, store_password).await?;
     }
     Ok(server.set_password(&turn.account, &turn.password).await?)
 }
 
-/// The secret at `path`, and the login in it.
-async fn published<R: Records>(
+/// Reads the secret at `path`, and finds the credentials in it.
+async fn read_published<R: Records>(
     records: &R,
     path: &str,
     database: &Database,
 ) -> Result<(SecretVersion, Login), Failed<R::Error>> {
-    let kept = secret(records, path).await?;
-    let login = Login::find(text(&kept)?, database.address.kind)?;
-    Ok((kept, login))
+    let stored = secret(records, path).await?;
+    let login = Login::find(text(&stored)?, database.address.kind)?;
+    Ok((stored, login))
 }
 
-/// Puts the new login in the place of the old one, in whatever the value is by now.
+/// Replaces the old credentials with the new ones in the secret's latest value.
 async fn publish<R: Records>(
     records: &R,
     path: &str,
     turn: &Turn,
-    (mut kept, old): (SecretVersion, &Login),
+    (mut stored, old): (SecretVersion, &Login),
     database: &Database,
 ) -> Result<(), Failed<R::Error>> {
     for _ in 0..10 {
-        let login = Login::find(text(&kept)?, database.address.kind)?;
+        let login = Login::find(text(&stored)?, database.address.kind)?;
         if login.user != old.user || login.password.expose() != old.password.expose() {
-            let told = format!("somebody else has just changed the login at {path}");
-            return Err(AccountError::new(told, format!("symbolon history {path}")).into());
+            let message = format!("somebody else has just changed the login at {path}");
+            return Err(AccountError::new(message, format!("symbolon history {path}")).into());
         }
-        let value = login.replaced(text(&kept)?, &turn.account, &turn.password)?;
+        let value = login.replaced(text(&stored)?, &turn.account, &turn.password)?;
         let value = SecretBytes::copy_from(value.as_bytes());
         let written = records
-            .write(path, &value, &kept.content_type, Some(kept.version))
+            .write(path, &value, &stored.content_type, Some(stored.version))
             .await;
         if written.map_err(Failed::Records)? {
             return Ok(());
         }
-        (kept, _) = published(records, path, database).await?;
+        (stored, _) = read_published(records, path, database).await?;
     }
-    Err(busy(path).into())
+    Err(contention_error(path).into())
 }

@@ -1,4 +1,4 @@
-//! What operators do to a node's keys, as entries for its audit log.
+//! Builds the audit log entries for operators' actions on a node's unseal keys.
 
 use crate::clocks;
 use bytes::Bytes;
@@ -6,8 +6,9 @@ use symbolon_crypto::Hash;
 use symbolon_wire::roster::Operator;
 use symbolon_wire::{Code, v1};
 
-/// An action of one operator; of none if new keys arrived, which several operators made.
-pub(super) fn deed(operator: Option<&Operator>, ceremony: &Hash, generation: u64, what: String) -> v1::AuditLeaf {
+/// Builds the audit entry for an operator's action. `operator` is `None` for the arrival of new keys, which several
+/// operators made.
+pub(super) fn action_entry(operator: Option<&Operator>, ceremony: &Hash, generation: u64, description: String) -> v1::AuditLeaf {
     let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     v1::AuditLeaf {
         local_time_ms: clocks::wall_ms(),
@@ -16,7 +17,7 @@ pub(super) fn deed(operator: Option<&Operator>, ceremony: &Hash, generation: u64
         client_key: operator.map_or_else(Bytes::new, |operator| bytes(&operator.key.fingerprint())),
         action: "unseal".to_owned(),
         resource: format!("keys/{generation}"),
-        purpose: what,
+        purpose: description,
         allowed: true,
         outcome: "allowed".to_owned(),
         request_hash: bytes(ceremony),
@@ -24,12 +25,12 @@ pub(super) fn deed(operator: Option<&Operator>, ceremony: &Hash, generation: u64
     }
 }
 
-/// The same action, refused.
-pub(super) fn refused(deed: v1::AuditLeaf, code: Code) -> v1::AuditLeaf {
+/// Marks an audit entry as denied.
+pub(super) fn refused(action_entry: v1::AuditLeaf, code: Code) -> v1::AuditLeaf {
     v1::AuditLeaf {
         allowed: false,
         outcome: code.title().to_owned(),
         code: code as u32,
-        ..deed
+        ..action_entry
     }
 }

@@ -7,8 +7,8 @@ use symbolon_wire::ids::{ClusterId, PrincipalId, TenantId};
 use symbolon_wire::roster::Operator;
 use symbolon_wire::roster::Roster;
 
-/// A prepared node with a token in software, and the operators of its cluster.
-struct Scene {
+/// A test fixture with a prepared node that has a software token, and the operators of its cluster.
+struct Fixture {
     folder: tempfile::TempDir,
     rng: ChaCha20Rng,
     keys: Vec<SigningKey>,
@@ -25,7 +25,7 @@ fn config(folder: &Path, unseal: &str) -> Config {
     Config::read(&file).unwrap()
 }
 
-impl Scene {
+impl Fixture {
     fn new(operators: u8) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut rng = ChaCha20Rng::seed_from_u64(u64::from(operators));
@@ -72,7 +72,7 @@ impl Scene {
         Unsealing::start(&config, self.roster.cluster, self.roster.nodes[0].clone(), token).unwrap()
     }
 
-    /// Keys of these holders, all of whom have dealt.
+    /// Runs a key ceremony in which all of these holders deal, and returns its keys.
     fn ceremony(&mut self, generation: u64, needed: u32, holders: &[usize]) -> Keys {
         let operators: Vec<Operator> = holders.iter().map(|&at| self.roster.operators[at].clone()).collect();
         let mut keys = Keys::propose(&mut self.rng, self.roster.cluster, generation, needed, &operators).unwrap();
@@ -88,7 +88,7 @@ impl Scene {
         self.give_for(&point, false, node, keys, operator)
     }
 
-    /// The same for the point that the node drew.
+    /// Lets an operator give `node` its part for the random point that the node chose.
     fn give_drawn(&mut self, node: &Unsealing, keys: &Keys, operator: usize) -> v1::UnsealReply {
         let reply = node.answer(&[0; 32], (v1::UnsealRequest::default(), Vec::new()), None);
         let same = |seen: &&v1::UnsealStanding| seen.keys.as_ref() == Some(keys.message());
@@ -135,25 +135,25 @@ fn adopt(node: &Unsealing, keys: &Keys, operators: &Operators) -> Option<v1::Err
 
 #[test]
 fn once_all_operators_have_confirmed_the_token_alone_opens_nothing_and_two_of_three_do() {
-    let mut scene = Scene::new(3);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
+    let mut fixture = Fixture::new(3);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
     let state_key = node.state_key().unwrap();
-    let keys = scene.ceremony(1, 2, &[0, 1, 2]);
+    let keys = fixture.ceremony(1, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &keys, &operators), None);
     for operator in 0..3 {
         // Until the last has confirmed, a restart needs no operator.
-        assert!(scene.start("quorum").state_key().is_some());
-        assert_eq!(scene.give(&node, &keys, operator).error, None);
+        assert!(fixture.start("quorum").state_key().is_some());
+        assert_eq!(fixture.give(&node, &keys, operator).error, None);
     }
 
-    let node = scene.start("quorum");
+    let node = fixture.start("quorum");
     assert!(node.state_key().is_none());
-    assert_eq!(scene.give(&node, &keys, 2).state, "sealed");
-    assert_eq!(scene.give(&node, &keys, 2).state, "sealed", "one operator counts once");
+    assert_eq!(fixture.give(&node, &keys, 2).state, "sealed");
+    assert_eq!(fixture.give(&node, &keys, 2).state, "sealed", "one operator counts once");
     let waits = node.sealed.borrow().clone().unwrap();
     assert!(waits.starts_with("1 of 2 operators"), "{waits}");
-    let opened = scene.give(&node, &keys, 0);
+    let opened = fixture.give(&node, &keys, 0);
     assert_eq!((opened.state.as_str(), opened.error), ("open", None));
     assert!(node.state_key().unwrap().ct_eq(&state_key));
     assert_eq!(*node.sealed.borrow(), None);
@@ -161,31 +161,31 @@ fn once_all_operators_have_confirmed_the_token_alone_opens_nothing_and_two_of_th
 
 #[test]
 fn old_keys_open_the_node_until_every_holder_of_the_new_ones_has_confirmed() {
-    let mut scene = Scene::new(5);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
-    let old = scene.ceremony(1, 2, &[0, 1, 2]);
+    let mut fixture = Fixture::new(5);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
+    let old = fixture.ceremony(1, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &old, &operators), None);
-    (0..3).for_each(|operator| assert_eq!(scene.give(&node, &old, operator).error, None));
-    let new = scene.ceremony(2, 3, &[0, 1, 2, 3, 4]);
+    (0..3).for_each(|operator| assert_eq!(fixture.give(&node, &old, operator).error, None));
+    let new = fixture.ceremony(2, 3, &[0, 1, 2, 3, 4]);
     assert_eq!(adopt(&node, &new, &operators), None);
-    (0..4).for_each(|operator| assert_eq!(scene.give(&node, &new, operator).error, None));
+    (0..4).for_each(|operator| assert_eq!(fixture.give(&node, &new, operator).error, None));
 
     // Either set of keys opens the node now, and the last confirmation may come to a node that was sealed in between.
     for (keys, holders) in [(&old, vec![1, 2]), (&new, vec![1, 2, 3])] {
-        let node = scene.start("quorum");
+        let node = fixture.start("quorum");
         assert!(node.state_key().is_none());
         holders
             .iter()
-            .for_each(|&operator| assert_eq!(scene.give(&node, keys, operator).error, None));
+            .for_each(|&operator| assert_eq!(fixture.give(&node, keys, operator).error, None));
         assert!(node.state_key().is_some());
     }
-    let node = scene.start("quorum");
+    let node = fixture.start("quorum");
     for operator in [4, 3, 2] {
-        assert_eq!(scene.give(&node, &new, operator).error, None);
+        assert_eq!(fixture.give(&node, &new, operator).error, None);
     }
     assert!(node.state_key().is_some());
-    let refused = scene.give(&node, &old, 0).error.unwrap();
+    let refused = fixture.give(&node, &old, 0).error.unwrap();
     assert_eq!(
         refused.code,
         Code::Conflict as u32,
@@ -196,74 +196,74 @@ fn old_keys_open_the_node_until_every_holder_of_the_new_ones_has_confirmed() {
 
 #[test]
 fn new_keys_open_the_node_before_anybody_has_tested_them_and_so_do_the_old_ones() {
-    let mut scene = Scene::new(3);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
+    let mut fixture = Fixture::new(3);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
     let state_key = node.state_key().unwrap();
-    let old = scene.ceremony(1, 2, &[0, 1]);
+    let old = fixture.ceremony(1, 2, &[0, 1]);
     assert_eq!(adopt(&node, &old, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(scene.give(&node, &old, operator).error, None));
-    let new = scene.ceremony(2, 2, &[0, 1, 2]);
+    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &old, operator).error, None));
+    let new = fixture.ceremony(2, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &new, &operators), None);
 
     for holders in [[0, 2], [1, 2], [0, 1]] {
-        let node = scene.start("quorum");
-        assert_eq!(scene.give_drawn(&node, &new, holders[0]).state, "sealed");
-        assert_eq!(scene.give_drawn(&node, &new, holders[1]).state, "open");
+        let node = fixture.start("quorum");
+        assert_eq!(fixture.give_drawn(&node, &new, holders[0]).state, "sealed");
+        assert_eq!(fixture.give_drawn(&node, &new, holders[1]).state, "open");
         assert!(node.state_key().unwrap().ct_eq(&state_key));
     }
-    let node = scene.start("quorum");
-    assert_eq!(scene.give(&node, &old, 0).state, "sealed");
-    assert_eq!(scene.give_drawn(&node, &new, 1).state, "sealed", "one part of each");
-    assert_eq!(scene.give(&node, &old, 1).state, "open");
+    let node = fixture.start("quorum");
+    assert_eq!(fixture.give(&node, &old, 0).state, "sealed");
+    assert_eq!(fixture.give_drawn(&node, &new, 1).state, "sealed", "one part of each");
+    assert_eq!(fixture.give(&node, &old, 1).state, "open");
 }
 
 #[test]
 fn after_a_restart_during_a_ceremony_the_operators_give_their_parts_again() {
-    let mut scene = Scene::new(2);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
-    let keys = scene.ceremony(1, 2, &[0, 1]);
+    let mut fixture = Fixture::new(2);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
+    let keys = fixture.ceremony(1, 2, &[0, 1]);
     assert_eq!(adopt(&node, &keys, &operators), None);
-    assert_eq!(scene.give(&node, &keys, 0).keys[0].confirmed, [1]);
-    let node = scene.start("quorum");
-    let reply = scene.give(&node, &keys, 1);
+    assert_eq!(fixture.give(&node, &keys, 0).keys[0].confirmed, [1]);
+    let node = fixture.start("quorum");
+    let reply = fixture.give(&node, &keys, 1);
     assert_eq!(
         (reply.keys[0].confirmed.as_slice(), reply.keys[0].opens),
         (&[2][..], false)
     );
-    let reply = scene.give(&node, &keys, 0);
+    let reply = fixture.give(&node, &keys, 0);
     assert!(reply.keys[0].opens && reply.keys[0].confirmed.len() == 2);
-    assert!(scene.start("quorum").state_key().is_none());
+    assert!(fixture.start("quorum").state_key().is_none());
 }
 
 #[test]
 fn a_ceremony_that_was_given_up_makes_room_for_the_next() {
-    let mut scene = Scene::new(3);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
-    let given_up = scene.ceremony(1, 2, &[0, 1, 2]);
+    let mut fixture = Fixture::new(3);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
+    let given_up = fixture.ceremony(1, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &given_up, &operators), None);
-    assert_eq!(scene.give(&node, &given_up, 0).error, None);
-    let again = scene.ceremony(1, 2, &[0, 1]);
-    assert_eq!(adopt(&node, &again, &operators).unwrap().code, Code::Conflict as u32);
-    let next = scene.ceremony(2, 2, &[0, 1]);
+    assert_eq!(fixture.give(&node, &given_up, 0).error, None);
+    let repeated = fixture.ceremony(1, 2, &[0, 1]);
+    assert_eq!(adopt(&node, &repeated, &operators).unwrap().code, Code::Conflict as u32);
+    let next = fixture.ceremony(2, 2, &[0, 1]);
     assert_eq!(adopt(&node, &next, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(scene.give(&node, &next, operator).error, None));
-    assert!(scene.start("quorum").state_key().is_none());
+    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &next, operator).error, None));
+    assert!(fixture.start("quorum").state_key().is_none());
 }
 
 #[test]
 fn only_operators_in_force_and_enough_of_them_make_keys() {
-    let mut scene = Scene::new(3);
-    let mut operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
-    let alone = scene.ceremony(1, 1, &[0]);
+    let mut fixture = Fixture::new(3);
+    let mut operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
+    let alone = fixture.ceremony(1, 1, &[0]);
     assert_eq!(
         adopt(&node, &alone, &operators).unwrap().code,
         Code::TooFewSignatures as u32
     );
-    let all = scene.ceremony(1, 2, &[0, 1, 2]);
+    let all = fixture.ceremony(1, 2, &[0, 1, 2]);
     operators.list.pop();
     let refused = adopt(&node, &all, &operators).unwrap();
     assert_eq!(refused.code, Code::BadSignature as u32);
@@ -276,14 +276,14 @@ fn only_operators_in_force_and_enough_of_them_make_keys() {
 
 #[test]
 fn a_wrong_part_is_refused_by_its_holder_s_name_and_counts_nothing() {
-    let mut scene = Scene::new(2);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("quorum");
-    let (keys, others) = (scene.ceremony(1, 2, &[0, 1]), scene.ceremony(2, 2, &[0, 1]));
+    let mut fixture = Fixture::new(2);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("quorum");
+    let (keys, others) = (fixture.ceremony(1, 2, &[0, 1]), fixture.ceremony(2, 2, &[0, 1]));
     assert_eq!(adopt(&node, &keys, &operators), None);
-    let share = others.share(&AwsLc, &scene.keys[1]).unwrap().unwrap();
+    let share = others.share(&AwsLc, &fixture.keys[1]).unwrap().unwrap();
     let part = share
-        .part(&mut scene.rng, &keys.point(&scene.roster.nodes[0]))
+        .part(&mut fixture.rng, &keys.point(&fixture.roster.nodes[0]))
         .to_bytes();
     let request = v1::UnsealRequest {
         parts: vec![v1::UnsealPart {
@@ -301,29 +301,29 @@ fn a_wrong_part_is_refused_by_its_holder_s_name_and_counts_nothing() {
 
 #[test]
 fn a_node_that_is_set_back_to_its_token_opens_by_it_after_the_operators_have_opened_it_once() {
-    let mut scene = Scene::new(2);
-    let operators = Operators::of_roster(&scene.roster);
-    let node = scene.start("token");
-    let keys = scene.ceremony(1, 2, &[0, 1]);
+    let mut fixture = Fixture::new(2);
+    let operators = Operators::of_roster(&fixture.roster);
+    let node = fixture.start("token");
+    let keys = fixture.ceremony(1, 2, &[0, 1]);
     let refused = adopt(&node, &keys, &operators).unwrap();
     assert!(refused.next.contains("unseal = \"quorum\""), "{}", refused.next);
-    let node = scene.start("quorum");
+    let node = fixture.start("quorum");
     assert_eq!(adopt(&node, &keys, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(scene.give(&node, &keys, operator).error, None));
+    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &keys, operator).error, None));
 
-    let node = scene.start("token");
+    let node = fixture.start("token");
     assert!(node.state_key().is_none(), "the configuration alone opens nothing");
-    (0..2).for_each(|operator| assert_eq!(scene.give(&node, &keys, operator).error, None));
-    assert!(scene.start("token").state_key().is_some());
+    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &keys, operator).error, None));
+    assert!(fixture.start("token").state_key().is_some());
 }
 
 #[test]
 fn a_sealed_node_tells_rosters_to_anybody_who_asks_for_them_and_for_nothing_else() {
-    let scene = Scene::new(2);
-    let node = scene.start("quorum");
+    let fixture = Fixture::new(2);
+    let node = fixture.start("quorum");
     let asks = symbolon_wire::v1::Request::from(v1::request::Kind::Rosters(v1::RostersRequest { after: 0 }));
     assert!(node.later_rosters(&asks.encode_to_vec()).is_none(), "it knows none yet");
-    node.show(&Arc::new(Rosters::since(Roster::clone(&scene.roster))));
+    node.show(&Arc::new(Rosters::since(Roster::clone(&fixture.roster))));
     let answer = node.later_rosters(&asks.encode_to_vec()).unwrap();
     let (answer, _) = symbolon_wire::reply::decode_response(answer.as_ref().to_vec()).unwrap();
     assert!(matches!(answer.result, Some(v1::response::Result::Rosters(_))));

@@ -1,4 +1,4 @@
-//! A lease is an account on the server, which also keeps its holder and its end.
+//! A lease is an account on the database server, which also stores the lease's holder and expiry time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,36 +7,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::AccountError;
 
-const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-const ID_LETTERS: usize = 10;
-/// Letters of a holder's name that the server keeps.
-const NAME_MAX: usize = 96;
-/// Only PostgreSQL refuses logins after the end by itself. So an account is shut out in its last second.
-const EARLY_S: u64 = 1;
+const ID_ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+const ID_LENGTH: usize = 10;
+/// The maximum number of characters of a holder's name that the server stores.
+const HOLDER_NAME_CHARS_MAX: usize = 96;
+/// How many seconds before its expiry an account is locked. Only PostgreSQL rejects logins after the expiry
+/// automatically.
+const LOCK_EARLY_S: u64 = 1;
 
-/// The name of a lease, which its program chooses. It ends the account's name, and the purpose in the audit logs.
+/// The id of a lease, which its program chooses. It is the suffix of the account's name, and of the purpose in the
+/// audit logs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id(String);
 
 impl Id {
-    /// A new one, of 50 random bits.
+    /// Generates an id from 50 random bits.
     #[must_use]
     pub fn random() -> Self {
-        let letter = |byte: u8| LETTERS.get(usize::from(byte) % LETTERS.len()).copied().map(char::from);
+        let letter = |byte: u8| ID_ALPHABET.get(usize::from(byte) % ID_ALPHABET.len()).copied().map(char::from);
         Self(
-            rand::random::<[u8; ID_LETTERS]>()
+            rand::random::<[u8; ID_LENGTH]>()
                 .into_iter()
                 .filter_map(letter)
                 .collect(),
         )
     }
 
-    /// The name of its account.
+    /// Returns the name of the lease's account.
     pub(crate) fn account(&self, manager: &str) -> String {
         format!("{manager}_{self}")
     }
 
-    /// The lease of an account, if this managing account has made it.
+    /// Returns the lease id in an account's name, if this managing account created the account.
     pub(crate) fn of_account(account: &str, manager: &str) -> Option<Self> {
         account.strip_prefix(manager)?.strip_prefix('_')?.parse().ok()
     }
@@ -46,7 +48,7 @@ impl FromStr for Id {
     type Err = AccountError;
 
     fn from_str(text: &str) -> Result<Self, AccountError> {
-        match text.len() == ID_LETTERS && text.bytes().all(|letter| LETTERS.contains(&letter)) {
+        match text.len() == ID_LENGTH && text.bytes().all(|letter| ID_ALPHABET.contains(&letter)) {
             true => Ok(Self(text.to_owned())),
             false => Err(AccountError::new(
                 "the name of a lease has ten letters and digits",
@@ -62,41 +64,41 @@ impl fmt::Display for Id {
     }
 }
 
-/// Whether an account is a lease, of any managing account.
+/// Returns whether an account belongs to a lease, of any managing account.
 pub(crate) fn is_lease(account: &str) -> bool {
     let parts = account.strip_prefix("symbolon_").and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(_, id)| id.parse::<Id>().is_ok())
 }
 
-/// Who holds a lease, and by which role.
+/// The principal that holds a lease, and the role that it used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     /// The principal's id, in hex.
     pub principal: String,
-    /// The beginning of its key's fingerprint, in hex. Jobs of one repository differ only in this.
+    /// A prefix of the fingerprint of the principal's key, in hex. Jobs of one repository differ only in this field.
     pub key: String,
     /// The role, without its database.
     pub role: String,
-    /// The principal's name, for people.
+    /// The principal's name, for display.
     pub name: String,
 }
 
 impl Holder {
-    /// One word that every server can keep.
+    /// Encodes the holder as a string without spaces, which every server can store.
     pub(crate) fn word(&self) -> String {
-        let plain = |text: &str| -> String {
+        let sanitize = |text: &str| -> String {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._:=@".contains(letter);
-            let letters = text.chars().take(NAME_MAX);
+            let letters = text.chars().take(HOLDER_NAME_CHARS_MAX);
             letters
                 .map(|letter| if is_plain(letter) { letter } else { '-' })
                 .collect()
         };
         [&self.name, &self.role, &self.principal, &self.key]
-            .map(|text| plain(text))
+            .map(|text| sanitize(text))
             .join(",")
     }
 
-    pub(crate) fn of_word(word: &str) -> Option<Self> {
+    pub(crate) fn from_word(word: &str) -> Option<Self> {
         let parts: Vec<String> = word.split(',').map(str::to_owned).collect();
         let [name, role, principal, key] = parts.try_into().ok()?;
         Some(Self {
@@ -116,26 +118,26 @@ impl Holder {
     }
 }
 
-/// What a server keeps beside an account. Times are seconds since 1970, by the server's clock.
+/// The lease data that a server stores with an account. Times are seconds since 1970, by the server's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Marks {
-    /// [`Holder::word`].
+pub(crate) struct LeaseMetadata {
+    /// The holder, as encoded by [`Holder::word`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holder: Option<String>,
-    /// The account that gets its tables.
+    /// The role's account, which inherits the lease's tables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) like: Option<String>,
-    /// The end of its term. Only a renewal moves it.
+    /// The expiry time. Only a renewal changes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end: Option<u64>,
-    /// When it was shut out. A renewal that arrives late leaves this as it is.
+    /// The time at which the account was locked. A renewal that arrives late does not change it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shut: Option<u64>,
 }
 
-impl Marks {
-    /// If somebody has overwritten them, the account has no holder, and is swept.
-    pub(crate) fn of_json(text: &str) -> Self {
+impl LeaseMetadata {
+    /// Parses the metadata. If somebody has overwritten it, the account has no holder and is swept.
+    pub(crate) fn from_json(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
 
@@ -144,45 +146,45 @@ impl Marks {
     }
 }
 
-/// The account of a lease, as its server has shown it.
+/// The account of a lease, as its server reported it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// The lease.
+    /// The lease's id.
     pub id: Id,
-    /// Its name on the server.
+    /// The account's name on the server.
     pub name: String,
-    /// Its sessions there.
+    /// The number of its open sessions.
     pub sessions: usize,
-    /// Whether it is not locked.
+    /// Whether the account is unlocked.
     pub(crate) is_open: bool,
-    pub(crate) marks: Marks,
-    /// The server's clock at that moment.
+    pub(crate) marks: LeaseMetadata,
+    /// The server's time when it reported the account, in seconds since 1970.
     pub(crate) now_s: u64,
 }
 
 impl Account {
-    /// `None` if the server broke off while it made the account.
+    /// Returns the lease's holder, or `None` if the creation of the account was interrupted.
     #[must_use]
     pub fn holder(&self) -> Option<Holder> {
-        Holder::of_word(self.marks.holder.as_ref()?).filter(|_| self.marks.end.or(self.marks.shut).is_some())
+        Holder::from_word(self.marks.holder.as_ref()?).filter(|_| self.marks.end.or(self.marks.shut).is_some())
     }
 
-    /// Seconds until it is shut out; 0: the lease is over.
+    /// Returns the seconds until the account is locked, or 0 if the lease is over.
     #[must_use]
     pub fn left_s(&self) -> u64 {
         let end = self.marks.end.filter(|_| self.marks.shut.is_none());
-        end.map_or(0, |end| end.saturating_sub(self.now_s + EARLY_S))
+        end.map_or(0, |end| end.saturating_sub(self.now_s + LOCK_EARLY_S))
     }
 
-    /// Seconds since its end, if it is shut out and has no session.
+    /// Returns the seconds since the lease ended, if the account is locked and has no session.
     #[must_use]
     pub fn closed_for_s(&self) -> Option<u64> {
         let shut = self.marks.shut.filter(|_| !self.is_open && self.sessions == 0);
         shut.map(|shut| self.now_s.saturating_sub(shut))
     }
 
-    /// The moment that counts as its end, if it is shut out now.
-    pub(super) fn ends_now(&self) -> u64 {
+    /// Returns the time to record as the lease's end if the account is locked now.
+    pub(super) fn effective_end_s(&self) -> u64 {
         self.marks
             .shut
             .or(self.marks.end)
@@ -202,9 +204,9 @@ mod tests {
             role: "orders_2".to_owned(),
             name: format!("github:a,admin,ef,01 '`)\\ü{}", "x".repeat(200)),
         };
-        let read = Holder::of_word(&holder.word()).unwrap();
+        let read = Holder::from_word(&holder.word()).unwrap();
         assert!(read.is(&holder));
-        assert!(read.name.starts_with("github:a-admin-ef-01------x") && read.name.len() == NAME_MAX);
+        assert!(read.name.starts_with("github:a-admin-ef-01------x") && read.name.len() == HOLDER_NAME_CHARS_MAX);
     }
 
     #[test]

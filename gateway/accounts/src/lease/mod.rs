@@ -1,7 +1,7 @@
 //! Accounts that exist only while a program runs (docs/contributing/design/leases.md).
 //!
-//! The server keeps all that is known of a lease. Each call here may break off after any statement, run twice, or run beside
-//! the same call of another process. No statement opens an account that was shut out, however late it arrives.
+//! The server stores all state of a lease. Each call here may be interrupted after any statement, run twice, or run
+//! concurrently with the same call of another process. No statement unlocks a locked account, however late it arrives.
 
 mod account;
 
@@ -12,37 +12,39 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 pub use account::{Account, Holder, Id};
-pub(crate) use account::{Marks, is_lease};
+pub(crate) use account::{LeaseMetadata, is_lease};
 
 use crate::address::Address;
 use crate::managed::manager;
 use crate::password::Password;
 use crate::records::Database;
 use crate::server::{Server, log_in, prove};
-use crate::{AccountError, Fault};
+use crate::{AccountError, ErrorCategory};
 
-/// How far a server's clock may be off when a lease begins. Setting it right moves the ends of all leases by as much.
-const CLOCK_APART_S_MAX: u64 = 300;
-/// Rounds in which an account is shut out and its sessions end; the pause grows by [`PAUSE`] in each.
-const ROUNDS: u32 = 16;
-const PAUSE: Duration = Duration::from_millis(10);
+/// The maximum skew of a server's clock when a lease is created, in seconds. Correcting the clock shifts the expiry of
+/// all leases by as much.
+const CLOCK_SKEW_S_MAX: u64 = 300;
+/// The maximum number of attempts to lock an account and terminate its sessions. The pause grows by [`BACKOFF_STEP`] with each
+/// attempt.
+const ATTEMPTS_MAX: u32 = 16;
+const BACKOFF_STEP: Duration = Duration::from_millis(10);
 
-/// A lease that is to begin.
+/// The parameters of a lease that is to be created.
 #[derive(Debug)]
 pub struct New<'a> {
-    /// Its name.
+    /// The lease's id.
     pub id: &'a Id,
-    /// Its holder.
+    /// The principal that will hold the lease.
     pub holder: &'a Holder,
-    /// The account whose rights it gets.
+    /// The existing account whose privileges the lease gets.
     pub like: &'a str,
-    /// Its password.
+    /// The password of the new account.
     pub password: &'a Password,
-    /// Its first term, s.
+    /// The initial TTL, in seconds.
     pub term_s: u64,
-    /// The cluster's time, s since 1970.
+    /// The cluster's time, in seconds since 1970.
     pub now_s: u64,
-    /// What its role says beyond the account.
+    /// The role's other settings.
     pub options: Options,
 }
 
@@ -51,7 +53,7 @@ pub struct New<'a> {
 pub struct Options {
     /// Whether the account rejects unencrypted connections, on servers where an account can.
     pub requires_tls: bool,
-    /// When its sessions act as the account that it copies, on PostgreSQL.
+    /// When the lease's sessions on PostgreSQL switch to the role's account.
     pub set_role: SetRole,
 }
 
@@ -69,7 +71,7 @@ pub enum SetRole {
     Never,
 }
 
-/// A new account.
+/// The result of creating a lease's account.
 #[derive(Debug)]
 pub struct Created {
     /// The account.
@@ -78,7 +80,7 @@ pub struct Created {
     pub missing: Vec<AccountError>,
 }
 
-/// The statements of one kind of server.
+/// The lease operations that each kind of server implements.
 #[async_trait]
 pub trait Leases {
     /// Sets up a session for the calls below.
@@ -87,39 +89,39 @@ pub trait Leases {
     /// Returns whether an account can create others, directly or through a role. Such a lease could outlive its TTL.
     async fn has_admin_rights(&mut self, account: &str) -> Result<bool, AccountError>;
 
-    /// Prepares for leases with the rights of this account, or fails if there can be none. Returns warnings.
+    /// Prepares for leases with the privileges of this account, or fails if that is impossible. Returns warnings.
     async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError>;
 
-    /// The server's clock, and the account of one lease or of all.
+    /// Returns the server's time, and the account of one lease or of all leases.
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError>;
 
-    /// Makes an account with its holder and its end. It gives nobody access to one that exists.
+    /// Creates an account with its holder and expiry time. It never gives access to an existing account.
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError>;
 
-    /// Gives a new account what it still lacks. Returns the privileges that could not be given; a restriction that cannot be
-    /// given is an error.
+    /// Grants a new account the privileges that it still lacks. Returns those that could not be granted. A restriction
+    /// that cannot be applied is an error.
     async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<AccountError>, AccountError>;
 
-    /// Moves the end.
+    /// Sets a new expiry time.
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError>;
 
-    /// Locks an account, and notes when its lease ended.
+    /// Locks an account, and records when its lease ended.
     async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError>;
 
-    /// Gets the right to end an account's sessions, here and on replicas.
+    /// Obtains the privilege to terminate an account's sessions, on this server and on replicas.
     async fn take_over(&mut self, _: &Account) -> Result<(), AccountError> {
         Ok(())
     }
 
-    /// Ends an account's sessions on this server.
+    /// Terminates an account's sessions on this server.
     async fn kill(&mut self, account: &Account) -> Result<(), AccountError>;
 
-    /// Gives what a closed account owns to the account whose rights it had.
+    /// Transfers the objects that a locked account owns to the role's account.
     async fn hand_over(&mut self, _: &Account) -> Result<(), AccountError> {
         Ok(())
     }
 
-    /// Drops an account. What it has made stays.
+    /// Drops an account, but keeps the objects that it created.
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError>;
 
     /// Copies the account of one lease, or of all, to replicas that do not copy accounts themselves.
@@ -128,7 +130,7 @@ pub trait Leases {
     }
 }
 
-/// A session of the managing account, for leases.
+/// A session of the managing account that creates, renews and revokes leases.
 pub struct Lender {
     server: Box<dyn Server>,
     address: Address,
@@ -143,7 +145,7 @@ impl Lender {
         Ok(Self { server, address })
     }
 
-    /// The accounts of all leases.
+    /// Lists the accounts of all leases.
     pub async fn list(&mut self) -> Result<Vec<Account>, AccountError> {
         Ok(self.server.leases(None).await?.1)
     }
@@ -152,21 +154,21 @@ impl Lender {
         Ok(self.server.leases(Some(id)).await?.1.pop())
     }
 
-    /// Makes the account, or finishes it if the same holder has asked before.
+    /// Creates the account, or completes it if the same holder has requested it before.
     pub async fn make(&mut self, new: &New<'_>) -> Result<Created, AccountError> {
         self.reject_admin(new.like).await?;
-        let (now_s, mut found) = self.server.leases(Some(new.id)).await?;
+        let (now_s, mut existing) = self.server.leases(Some(new.id)).await?;
         self.check_clock(now_s, new.now_s)?;
-        let mut found = found.pop();
-        if found.is_none() {
+        let mut existing = existing.pop();
+        if existing.is_none() {
             let created = self.server.create(new, now_s + new.term_s).await;
-            found = self.find(new.id).await?;
-            // Otherwise another process was quicker.
-            if found.as_ref().and_then(Account::holder).is_none() {
+            existing = self.find(new.id).await?;
+            // If the account has a holder, the error only means that another process created it first.
+            if existing.as_ref().and_then(Account::holder).is_none() {
                 created?;
             }
         }
-        let account = held(found, new.id, new.holder)?;
+        let account = require_held(existing, new.id, new.holder)?;
         let missing = self.server.equip(&account, new).await?;
         self.server.mirror(Some(new.id)).await?;
         Ok(Created { account, missing })
@@ -182,29 +184,29 @@ impl Lender {
         }
     }
 
-    fn check_clock(&self, its_s: u64, now_s: u64) -> Result<(), AccountError> {
-        let apart_s = its_s.abs_diff(now_s);
-        if apart_s <= CLOCK_APART_S_MAX {
+    fn check_clock(&self, server_s: u64, now_s: u64) -> Result<(), AccountError> {
+        let skew_s = server_s.abs_diff(now_s);
+        if skew_s <= CLOCK_SKEW_S_MAX {
             return Ok(());
         }
-        let way = if its_s > now_s { "ahead of" } else { "behind" };
-        let told = format!(
-            "the clock of {} is {} min {way} the cluster's",
+        let direction = if server_s > now_s { "ahead of" } else { "behind" };
+        let message = format!(
+            "the clock of {} is {} min {direction} the cluster's",
             self.address,
-            (apart_s + 30) / 60
+            (skew_s + 30) / 60
         );
-        Err(AccountError::new(told, "set that server's clock (NTP)").because("leases end by that clock"))
+        Err(AccountError::new(message, "set that server's clock (NTP)").because("leases end by that clock"))
     }
 
-    /// Moves the end to `term_s` from now, unless the lease is over or ends later. Returns the seconds that are left.
+    /// Extends the lease to `term_s` from now, unless it is over or expires later. Returns the remaining seconds.
     pub async fn renew(&mut self, id: &Id, holder: &Holder, term_s: u64) -> Result<u64, AccountError> {
-        let account = held(self.find(id).await?, id, holder)?;
+        let account = require_held(self.find(id).await?, id, holder)?;
         // A lease inherits what its role's account, or a role of that account, is granted later.
         if self.server.has_admin_rights(&account.name).await? {
             self.end(id, None).await?;
             let message = format!("lease {id} was revoked, because its role has become an admin of the server");
             return Err(AccountError {
-                fault: Fault::Over,
+                fault: ErrorCategory::LeaseOver,
                 ..AccountError::new(
                     message,
                     "revoke these rights, and look for accounts that the lease has created",
@@ -218,49 +220,51 @@ impl Lender {
         Ok(term_s.max(account.left_s()))
     }
 
-    /// Lets nobody in any more, and ends all sessions. With a holder, only if the lease is that holder's.
+    /// Locks the account and terminates all its sessions. If a holder is given, the lease must belong to that holder.
     pub async fn end(&mut self, id: &Id, holder: Option<&Holder>) -> Result<(), AccountError> {
-        let mut last = Ok(());
-        for round in 0..ROUNDS {
+        let mut last_result = Ok(());
+        for round in 0..ATTEMPTS_MAX {
             let Some(account) = self.find(id).await? else {
                 return Ok(());
             };
-            holder.map_or(Ok(()), |holder| is_of(&account, holder))?;
+            holder.map_or(Ok(()), |holder| check_holder(&account, holder))?;
             if account.closed_for_s().is_some() {
-                // The next program may need its tables at once. If this fails, `remove` tries again, and says why.
+                // The next program may need the tables immediately. If this fails, `remove` tries again and reports the
+                // error.
                 let _ = self.server.hand_over(&account).await;
                 return self.server.mirror(Some(id)).await;
             }
             // Another process may do the same just now, or a session may block the account's row. The next round sees it.
-            last = match account.is_open || account.marks.shut.is_none() {
-                true => self.server.shut(&account, account.ends_now()).await,
+            last_result = match account.is_open || account.marks.shut.is_none() {
+                true => self.server.shut(&account, account.effective_end_s()).await,
                 false => Ok(()),
             };
             if account.sessions > 0 {
-                last = last.and(self.server.take_over(&account).await);
-                last = last.and(self.server.kill(&account).await);
+                last_result = last_result.and(self.server.take_over(&account).await);
+                last_result = last_result.and(self.server.kill(&account).await);
             }
             if round > 0 {
-                sleep(PAUSE * round).await;
+                sleep(BACKOFF_STEP * round).await;
             }
         }
-        last?;
-        let told = format!("sessions of lease {id} on {} do not end", self.address);
+        last_result?;
+        let message = format!("sessions of lease {id} on {} do not end", self.address);
         Err(AccountError::new(
-            told,
+            message,
             "the server may be rolling back their work; the gateway tries again",
         ))
     }
 
-    /// Drops the account if it has been closed for `kept_s`. Until then it keeps its name from being used again.
-    pub async fn remove(&mut self, id: &Id, kept_s: u64) -> Result<(), AccountError> {
+    /// Drops the account if it has been locked for `retention_s` seconds. Until then, the account prevents reuse of its
+    /// name.
+    pub async fn remove(&mut self, id: &Id, retention_s: u64) -> Result<(), AccountError> {
         let found = self.find(id).await?;
-        let Some(account) = found.filter(|account| account.closed_for_s() >= Some(kept_s)) else {
+        let Some(account) = found.filter(|account| account.closed_for_s() >= Some(retention_s)) else {
             return Ok(());
         };
         match self.server.remove(&account).await {
             Err(_) if self.find(id).await?.is_none() => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -269,69 +273,69 @@ impl Lender {
         self.server.mirror(None).await
     }
 
-    /// Ends the sessions that accounts which are shut out have on a replica.
+    /// Terminates the sessions that locked accounts still have on a replica.
     pub async fn clear(&mut self, replica: &mut Self) -> Result<(), AccountError> {
-        for there in replica.list().await?.iter().filter(|there| there.sessions > 0) {
-            if self.find(&there.id).await?.is_none_or(|here| here.is_open) {
+        for on_replica in replica.list().await?.iter().filter(|on_replica| on_replica.sessions > 0) {
+            if self.find(&on_replica.id).await?.is_none_or(|on_primary| on_primary.is_open) {
                 continue;
             }
-            self.server.take_over(there).await?;
-            // The right arrives there a moment later.
+            self.server.take_over(on_replica).await?;
+            // The privilege reaches the replica a moment later.
             let mut round = 0;
-            while let Err(trouble) = replica.server.kill(there).await {
+            while let Err(error) = replica.server.kill(on_replica).await {
                 round += 1;
-                if round == ROUNDS {
-                    return Err(trouble);
+                if round == ATTEMPTS_MAX {
+                    return Err(error);
                 }
-                sleep(PAUSE * round).await;
+                sleep(BACKOFF_STEP * round).await;
             }
         }
         Ok(())
     }
 
-    /// Makes a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
+    /// Tests a role: creates a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
     pub async fn try_out(&mut self, new: &New<'_>, address: &Address) -> Result<Vec<String>, AccountError> {
         self.reject_admin(new.like).await?;
         let mut warnings = self.server.may_lend(new.like).await?;
-        let tried = match self.make(new).await {
+        let login_result = match self.make(new).await {
             Ok(Created { account, mut missing }) => match missing.pop() {
                 Some(privilege) => Err(privilege),
                 None if *address == self.address => log_in(address, &account.name, new.password).await.map(drop),
                 None => prove(address, &account.name, new.password).await,
             },
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         };
         let ended = self.end(new.id, None).await;
         let removed = self.remove(new.id, 0).await;
-        match tried {
+        match login_result {
             // On MySQL, `like` may be tied to the hosts or certificates of its programs.
-            Err(trouble) if trouble.fault == Fault::Login => warnings.push(format!(
+            Err(error) if error.fault == ErrorCategory::Login => warnings.push(format!(
                 "{address} does not let leases in from this machine: try one where {} may log in",
                 new.like
             )),
-            tried => tried?,
+            login_result => login_result?,
         }
         ended.and(removed).map(|()| warnings)
     }
 }
 
-/// The account, if this holder still has it.
-fn held(found: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, AccountError> {
+/// Returns the account if the lease is still active and belongs to this holder.
+fn require_held(found: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, AccountError> {
     let account = found
         .filter(|account| account.left_s() > 0)
         .ok_or_else(|| AccountError {
-            fault: Fault::Over,
+            fault: ErrorCategory::LeaseOver,
             ..AccountError::new(format!("lease {id} is over"), "start the program again")
         })?;
-    is_of(&account, holder)?;
+    check_holder(&account, holder)?;
     Ok(account)
 }
 
-fn is_of(account: &Account, holder: &Holder) -> Result<(), AccountError> {
-    match account.holder().is_some_and(|its| its.is(holder)) {
+fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> {
+    match account.holder().is_some_and(|actual| actual.is(holder)) {
         true => Ok(()),
         false => Err(AccountError {
-            fault: Fault::Over,
+            fault: ErrorCategory::LeaseOver,
             ..AccountError::new(
                 format!("lease {} has another holder or role", account.id),
                 "symbolon lease list",
@@ -340,7 +344,7 @@ fn is_of(account: &Account, holder: &Holder) -> Result<(), AccountError> {
     }
 }
 
-/// A role names an account that is not there.
+/// Returns the error for a role that names a nonexistent account.
 pub(crate) fn no_account(address: &Address, like: &str) -> AccountError {
     AccountError::new(
         format!("{address} has no account {like}, whose rights leases are to get"),

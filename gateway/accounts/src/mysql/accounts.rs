@@ -1,4 +1,5 @@
-//! The accounts that rotations need: the one that changes others, and twins.
+//! Sets up the accounts that rotations need: the managing account, and twins, which alternate with a program's original
+//! account.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use super::{Mysql, cell, leases, name, named, parse_grant, quoted};
 use crate::lease::is_lease;
 use crate::password::Password;
 use crate::server::{Server, Setup, taken};
-use crate::{AccountError, Fault};
+use crate::{AccountError, ErrorCategory};
 
-/// The oldest versions: roles, and all statements used here.
-const OLDEST: [(&str, (u32, u32)); 2] = [("MySQL", (8, 0)), ("MariaDB", (10, 4))];
+/// The oldest supported versions, which have roles and all statements used here.
+const OLDEST_VERSIONS: [(&str, (u32, u32)); 2] = [("MySQL", (8, 0)), ("MariaDB", (10, 4))];
 /// The plugins whose passwords can be changed here.
 pub(super) const PLUGINS: [&str; 3] = ["mysql_native_password", "caching_sha2_password", "sha256_password"];
 
@@ -22,10 +23,10 @@ impl Setup for Mysql {
         let version = self.text("SELECT version()").await?;
         let number = version.split('-').next().unwrap_or_default();
         let mut parts = number.split('.').map(|part| part.parse::<u32>().unwrap_or_default());
-        let found = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        let [mysql, mariadb] = OLDEST;
+        let actual = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let [mysql, mariadb] = OLDEST_VERSIONS;
         let (product, oldest) = if self.is_mariadb { mariadb } else { mysql };
-        match found < oldest {
+        match actual < oldest {
             true => Err(AccountError::new(
                 format!("{} is {product} {number}", self.address),
                 format!("rotation needs {product} {}.{} or later", oldest.0, oldest.1),
@@ -38,9 +39,9 @@ impl Setup for Mysql {
         if !self.address.name.is_empty() {
             self.run(&format!("USE {}", name(&self.address.name))).await?;
         }
-        let asked = "SELECT privilege_type FROM information_schema.user_privileges \
+        let query = "SELECT privilege_type FROM information_schema.user_privileges \
                      WHERE privilege_type = 'CREATE USER' AND is_grantable = 'YES'";
-        match self.texts(asked).await?.is_empty() {
+        match self.query_column(query).await?.is_empty() {
             false => Ok(()),
             true => Err(AccountError::new(
                 format!("{} may not let others create accounts on {}", self.user, self.address),
@@ -52,8 +53,8 @@ impl Setup for Mysql {
     async fn make_manager(&mut self, manager: &str, password: &Password) -> Result<Vec<String>, AccountError> {
         let account = named(manager, "%");
         if self.hosts(manager).await?.is_empty() {
-            let identified = self.identified(self.usual_plugin(), password);
-            self.run(&format!("CREATE USER {account} {identified} PASSWORD EXPIRE NEVER"))
+            let identified_clause = self.identified_clause(self.default_plugin(), password);
+            self.run(&format!("CREATE USER {account} {identified_clause} PASSWORD EXPIRE NEVER"))
                 .await?;
         } else if Self::log_in(&self.address, manager, password).await.is_err() {
             // Some servers refuse the password that an account has already.
@@ -63,18 +64,18 @@ impl Setup for Mysql {
             .await?;
         self.run(&format!("GRANT SELECT ON mysql.* TO {account}")).await?;
         if self.is_mariadb {
-            // To set a default role; on managed servers nobody may.
-            self.if_allowed(&format!("GRANT UPDATE ON mysql.* TO {account}"))
+            // This is needed to set a default role. On managed servers, nobody may grant it.
+            self.run_if_allowed(&format!("GRANT UPDATE ON mysql.* TO {account}"))
                 .await?;
-            self.if_allowed(&leases::mark(manager, "%").to(&account, true)).await?;
+            self.run_if_allowed(&leases::mark(manager, "%").to(&account, true)).await?;
         }
-        // To end the sessions of leases. MariaDB has this right from 10.5.2 on.
-        let ends = if self.is_mariadb {
+        // This is needed to terminate the sessions of leases. MariaDB has this privilege since 10.5.2.
+        let kill_privilege = if self.is_mariadb {
             "PROCESS /*M!100502 , CONNECTION ADMIN */"
         } else {
             "CONNECTION_ADMIN"
         };
-        self.if_allowed(&format!("GRANT {ends} ON *.* TO {account}")).await?;
+        self.run_if_allowed(&format!("GRANT {kill_privilege} ON *.* TO {account}")).await?;
         self.run(&mark(manager).to(&account, true)).await?;
         let is_user = match self.is_mariadb {
             true => "User <> 'mariadb.sys'",
@@ -84,22 +85,22 @@ impl Setup for Mysql {
             }
         };
         let all = self
-            .texts(&format!(
+            .query_column(&format!(
                 "SELECT DISTINCT User FROM mysql.user WHERE User <> '' AND Host <> '' AND {is_user} \
                  AND Super_priv = 'N' AND Create_user_priv = 'N' ORDER BY User"
             ))
             .await?;
         let mut accounts = Vec::new();
-        'accounts: for one in all.into_iter().filter(|one| !is_lease(one)) {
-            for (host, _) in self.hosts(&one).await? {
-                for grant in self.grants(&one, &host).await?.iter().filter(|grant| !grant.is_taken) {
-                    // Otherwise somebody else manages this one.
-                    if !self.if_allowed(&grant.to(&account, true)).await? {
+        'accounts: for user in all.into_iter().filter(|user| !is_lease(user)) {
+            for (host, _) in self.hosts(&user).await? {
+                for grant in self.grants(&user, &host).await?.iter().filter(|grant| !grant.is_taken) {
+                    // If the admin cannot pass a grant on, somebody else manages this account.
+                    if !self.run_if_allowed(&grant.to(&account, true)).await? {
                         continue 'accounts;
                     }
                 }
             }
-            accounts.push(one);
+            accounts.push(user);
         }
         Ok(accounts)
     }
@@ -107,36 +108,36 @@ impl Setup for Mysql {
     async fn may_change(&mut self, account: &str) -> Result<(), AccountError> {
         let hosts = self.hosts(account).await?;
         if hosts.is_empty() {
-            let told = format!("{} has no account {account}", self.address);
+            let message = format!("{} has no account {account}", self.address);
             return Err(AccountError::new(
-                told,
+                message,
                 "check the user in the secret; or, if somebody has dropped the account, make it again",
             ));
         }
         if let Some((_, plugin)) = hosts.iter().find(|(_, plugin)| !PLUGINS.contains(&plugin.as_str())) {
-            let told = format!("{account} logs in by {plugin}, whose passwords cannot be changed here");
+            let message = format!("{account} logs in by {plugin}, whose passwords cannot be changed here");
             return Err(AccountError::new(
-                told,
+                message,
                 "give the program an account with an ordinary password",
             ));
         }
-        let several = format!(
+        let count_passwords = format!(
             "SELECT CAST(COUNT(DISTINCT authentication_string) AS CHAR) FROM mysql.user \
              WHERE User = {} AND Host <> '' AND plugin = 'mysql_native_password'",
             quoted(account)
         );
-        let also = format!(
+        let other_methods = format!(
             "SELECT User FROM mysql.global_priv WHERE User = {} AND JSON_EXISTS(Priv, '$.auth_or')",
             quoted(account)
         );
         let next = "give the program an account of its own, with one password";
-        if !["0", "1"].contains(&self.text(&several).await?.as_str()) {
+        if !["0", "1"].contains(&self.text(&count_passwords).await?.as_str()) {
             return Err(AccountError::new(
                 format!("{account} has another password for each host, and a change would end all but one"),
                 next,
             ));
         }
-        if self.is_mariadb && !self.texts(&also).await?.is_empty() {
+        if self.is_mariadb && !self.query_column(&other_methods).await?.is_empty() {
             return Err(AccountError::new(
                 format!("{account} logs in without its password, too, which a change would end"),
                 next,
@@ -152,7 +153,7 @@ impl Setup for Mysql {
     }
 
     async fn is_twin(&mut self, account: &str, _: &str) -> Result<bool, AccountError> {
-        // Also if another account of ours made it: `make_twin` says what to do then.
+        // This includes twins that another managing account created. `make_twin` then says what to do.
         Ok(self.all_grants(account).await?.iter().any(is_mark))
     }
 
@@ -162,20 +163,21 @@ impl Setup for Mysql {
             let grant = mark.to(&named(twin, host), false);
             return match self.all_grants(twin).await?.contains(&mark) {
                 true => Ok(None),
-                false if self.is_half_made(twin).await? => self.run(&grant).await.map(|()| None),
+                false if self.is_incomplete_twin(twin).await? => self.run(&grant).await.map(|()| None),
                 false => Err(taken(&self.address, twin, &grant)),
             };
         }
         let password = Password::random();
         for (host, plugin) in self.hosts(owner).await? {
-            self.make(&named(twin, &host), &self.identified(&plugin, &password))
+            self.create_marked_twin(&named(twin, &host), &self.identified_clause(&plugin, &password))
                 .await?;
         }
         Ok(Some(password))
     }
 }
 
-/// Tells a twin from accounts of others: a right on a database that does not exist, named after the account that changes it.
+/// Returns the grant that distinguishes a twin from other accounts: a privilege on a nonexistent database that is named
+/// after the managing account.
 fn mark(manager: &str) -> Grant {
     Grant::on("SHOW VIEW", &format!("{}.*", name(&manager.replace('_', "-"))))
 }
@@ -188,14 +190,14 @@ fn is_mark(grant: &Grant) -> bool {
 }
 
 impl Mysql {
-    /// The hosts from which an account may log in, each with the plugin that checks its password.
+    /// Returns the hosts from which an account may log in, each with the plugin that checks its password.
     pub(super) async fn hosts(&mut self, account: &str) -> Result<Vec<(String, String)>, AccountError> {
-        let asked = format!(
+        let query = format!(
             "SELECT Host, plugin FROM mysql.user WHERE User = {} AND Host <> '' ORDER BY Host",
             quoted(account)
         );
         Ok(self
-            .rows(&asked)
+            .rows(&query)
             .await?
             .iter()
             .map(|row| (cell(row, 0), cell(row, 1)))
@@ -207,13 +209,13 @@ impl Mysql {
             "SELECT User FROM mysql.user WHERE User = {} AND (Super_priv = 'Y' OR Create_user_priv = 'Y')",
             quoted(account)
         );
-        Ok(!self.texts(&special).await?.is_empty())
+        Ok(!self.query_column(&special).await?.is_empty())
     }
 
     /// Returns what `SHOW GRANTS` lists for a quoted account or role, each grant with its recipient.
     pub(super) async fn show_grants(&mut self, account: &str) -> Result<Vec<(Grant, String)>, AccountError> {
         let mut grants = Vec::new();
-        for (number, line) in (1..).zip(self.texts(&format!("SHOW GRANTS FOR {account}")).await?) {
+        for (number, line) in (1..).zip(self.query_column(&format!("SHOW GRANTS FOR {account}")).await?) {
             // The line is not quoted, because it may contain a password hash.
             grants.extend(parse_grant(&line).map_err(|unknown| {
                 let message = format!("line {number} of SHOW GRANTS FOR {account} cannot be copied: {unknown}");
@@ -239,79 +241,79 @@ impl Mysql {
         Ok(all)
     }
 
-    /// Makes a twin with its mark.
-    async fn make(&mut self, account: &str, identified: &str) -> Result<(), AccountError> {
+    /// Creates a twin with its marker grant.
+    async fn create_marked_twin(&mut self, account: &str, identified_clause: &str) -> Result<(), AccountError> {
         let grant = mark(&self.user).to(account, false);
         if self.is_mariadb {
-            return self.run(&format!("{grant} {identified}")).await;
+            return self.run(&format!("{grant} {identified_clause}")).await;
         }
-        // Two statements here, between which this process can die. Versions before 8.0.21 skip the comment.
-        let begun = format!("/*!80021 ATTRIBUTE '{{\"symbolon\": \"{}\"}}' */", self.user);
-        self.run(&format!("CREATE USER {account} {identified} {begun}")).await?;
+        // This takes two statements, between which this process can die. Versions before 8.0.21 skip the comment.
+        let attribute = format!("/*!80021 ATTRIBUTE '{{\"symbolon\": \"{}\"}}' */", self.user);
+        self.run(&format!("CREATE USER {account} {identified_clause} {attribute}")).await?;
         self.run(&grant).await
     }
 
-    /// Whether [`Self::make`] broke off.
-    async fn is_half_made(&mut self, account: &str) -> Result<bool, AccountError> {
+    /// Returns whether [`Self::create_marked_twin`] was interrupted after creating this account.
+    async fn is_incomplete_twin(&mut self, account: &str) -> Result<bool, AccountError> {
         if self.is_mariadb {
             return Ok(false);
         }
-        let asked = format!(
+        let query = format!(
             "SELECT User FROM mysql.user WHERE User = {} AND User_attributes->>'$.metadata.symbolon' = {}",
             quoted(account),
             quoted(&self.user)
         );
-        match self.texts(&asked).await {
+        match self.query_column(&query).await {
             Ok(found) => Ok(!found.is_empty()),
             // Old versions have no attributes.
-            Err(trouble) if trouble.fault == Fault::Gone => Ok(false),
-            Err(trouble) => Err(trouble),
+            Err(error) if error.fault == ErrorCategory::ObjectDropped => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
-    /// False if this user may not do that.
-    async fn if_allowed(&mut self, statement: &str) -> Result<bool, AccountError> {
+    /// Runs a statement. Returns false if this user lacks the privilege.
+    async fn run_if_allowed(&mut self, statement: &str) -> Result<bool, AccountError> {
         match self.run(statement).await {
-            Err(trouble) if trouble.fault == Fault::Rights => Ok(false),
-            // A right to something that somebody has dropped.
-            Err(trouble) if trouble.fault == Fault::Gone => Ok(true),
-            done => done.map(|()| true),
+            Err(error) if error.fault == ErrorCategory::PermissionDenied => Ok(false),
+            // The privilege is on an object that has been dropped.
+            Err(error) if error.fault == ErrorCategory::ObjectDropped => Ok(true),
+            result => result.map(|()| true),
         }
     }
 
-    /// Lets the twin log in from where the owner can.
+    /// Gives the twin the same hosts as the owner.
     pub(super) async fn copy_hosts(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let (of_owner, of_twin) = (self.hosts(owner).await?, self.hosts(twin).await?);
-        let Some((known, _)) = of_twin.first() else {
-            let told = format!("{} lacks the account {twin}", self.address);
-            return Err(AccountError::new(told, "the same symbolon rotation add makes it again"));
+        let (owner_hosts, twin_hosts) = (self.hosts(owner).await?, self.hosts(twin).await?);
+        let Some((known, _)) = twin_hosts.first() else {
+            let message = format!("{} lacks the account {twin}", self.address);
+            return Err(AccountError::new(message, "the same symbolon rotation add makes it again"));
         };
-        if of_owner.is_empty() {
-            let told = format!("{} lacks the account {owner}", self.address);
+        if owner_hosts.is_empty() {
+            let message = format!("{} lacks the account {owner}", self.address);
             return Err(AccountError::new(
-                told,
+                message,
                 format!("as an admin: make it again, with the rights of {twin}"),
             ));
         }
-        for (host, _) in of_owner
+        for (host, _) in owner_hosts
             .iter()
-            .filter(|(host, _)| of_twin.iter().all(|(has, _)| has != host))
+            .filter(|(host, _)| twin_hosts.iter().all(|(has, _)| has != host))
         {
             let hash = match self.is_mariadb {
                 true => "CONCAT('VIA ', plugin, ' USING ', QUOTE(authentication_string))",
                 false => "CONCAT('WITH ', plugin, ' AS 0x', HEX(authentication_string))",
             };
-            let asked = format!(
+            let query = format!(
                 "SELECT {hash} FROM mysql.user WHERE User = {} AND Host = {}",
                 quoted(twin),
                 quoted(known)
             );
-            let same = format!("IDENTIFIED {}", self.text(&asked).await?);
-            self.make(&named(twin, host), &same).await?;
+            let same = format!("IDENTIFIED {}", self.text(&query).await?);
+            self.create_marked_twin(&named(twin, host), &same).await?;
         }
-        for (host, _) in of_twin
+        for (host, _) in twin_hosts
             .iter()
-            .filter(|(host, _)| of_owner.iter().all(|(has, _)| has != host))
+            .filter(|(host, _)| owner_hosts.iter().all(|(has, _)| has != host))
         {
             self.run(&format!("DROP USER {}", named(twin, host))).await?;
         }
@@ -323,13 +325,14 @@ impl Mysql {
         let mut missing = Vec::new();
         for (host, _) in self.hosts(owner).await? {
             let account = named(twin, &host);
-            let (mut had, wanted) = (self.grants(twin, &host).await?, self.grants(owner, &host).await?);
-            had.retain(|grant| !is_mark(grant));
-            let (taken, given) = difference(&had, &wanted);
-            for grant in taken {
-                // What the twin has made is its own; the owner gets it as far as we may pass it on.
-                match self.has_made(twin, &grant).await? {
-                    true => drop(self.if_allowed(&grant.to(&named(owner, &host), false)).await?),
+            let (mut current, wanted) = (self.grants(twin, &host).await?, self.grants(owner, &host).await?);
+            current.retain(|grant| !is_mark(grant));
+            let (to_revoke, to_grant) = difference(&current, &wanted);
+            for grant in to_revoke {
+                // The twin keeps its privileges on routines that it created. The owner gets them too, if we may pass
+                // them on.
+                match self.is_creator_grant(twin, &grant).await? {
+                    true => drop(self.run_if_allowed(&grant.to(&named(owner, &host), false)).await?),
                     false => self.run(&grant.from(&account)).await?,
                 }
             }
@@ -338,31 +341,31 @@ impl Mysql {
                 true => format!(" AS {}", named(owner, &host)),
                 false => String::new(),
             };
-            let mut pending: Vec<Grant> = given.into_iter().rev().collect();
+            let mut pending: Vec<Grant> = to_grant.into_iter().rev().collect();
             while let Some(grant) = pending.pop() {
                 let mut statement = grant.to(&account, false);
                 if grant.object.as_deref() == Some("*.*") {
                     statement += &restricted_as;
                 }
-                let Err(trouble) = self.run(&statement).await else {
+                let Err(error) = self.run(&statement).await else {
                     continue;
                 };
-                match trouble.fault {
-                    // One privilege must not keep the others from the account.
-                    Fault::Gone | Fault::Rights if grant.rights.len() > 1 => pending.extend(grant.split()),
-                    Fault::Gone => {}
-                    Fault::Rights if !grant.is_taken => {
-                        missing.push(trouble.because(format!("{owner} has it: {statement}")));
+                match error.fault {
+                    // One failing privilege must not keep the account from getting the others.
+                    ErrorCategory::ObjectDropped | ErrorCategory::PermissionDenied if grant.rights.len() > 1 => pending.extend(grant.split()),
+                    ErrorCategory::ObjectDropped => {}
+                    ErrorCategory::PermissionDenied if !grant.is_taken => {
+                        missing.push(error.because(format!("{owner} has it: {statement}")));
                     }
-                    _ => return Err(trouble),
+                    _ => return Err(error),
                 }
             }
         }
         Ok(missing)
     }
 
-    /// Whether these are the rights that the server gives to the maker of a routine.
-    async fn has_made(&mut self, account: &str, grant: &Grant) -> Result<bool, AccountError> {
+    /// Returns whether this is the grant that the server automatically gives to the creator of a routine.
+    async fn is_creator_grant(&mut self, account: &str, grant: &Grant) -> Result<bool, AccountError> {
         let Some(routine) = grant
             .object
             .as_ref()
@@ -370,13 +373,13 @@ impl Mysql {
         else {
             return Ok(false);
         };
-        let asked = format!(
+        let query = format!(
             "SELECT DEFINER FROM information_schema.routines \
              WHERE CONCAT(ROUTINE_TYPE, ' `', REPLACE(ROUTINE_SCHEMA, '`', '``'), '`.`', REPLACE(ROUTINE_NAME, '`', '``'), '`') = {}",
             quoted(routine)
         );
-        let definer = self.text(&asked).await?;
-        // We see only what we had to pass on.
+        let definer = self.text(&query).await?;
+        // We can see only the routines whose privileges we had to pass on.
         Ok(definer.is_empty() || definer.starts_with(&format!("{account}@")))
     }
 

@@ -1,19 +1,19 @@
-//! Rights, as `SHOW GRANTS` lists them.
+//! Privileges, as `SHOW GRANTS` lists them.
 
 use std::collections::BTreeSet;
 
 const ALL: &str = "ALL PRIVILEGES";
 
-/// Rights on an object, or a role.
+/// A grant of privileges on an object, or a grant of roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Such as `SELECT`, or a role.
+    /// The privileges, such as `SELECT`, or the roles.
     pub(super) rights: BTreeSet<String>,
-    /// What they are for; `None` for a role.
+    /// The object to which the privileges apply, or `None` for roles.
     pub(super) object: Option<String>,
-    /// Whether the account may pass them on.
-    pub(super) passes_on: bool,
-    /// Whether these are taken from what the account has on all databases (`partial_revokes`).
+    /// Whether the account may grant them to others.
+    pub(super) is_grantable: bool,
+    /// Whether this is a partial revoke, which subtracts from the account's global privileges (`partial_revokes`).
     pub(super) is_taken: bool,
 }
 
@@ -22,33 +22,33 @@ impl Grant {
         Self {
             rights: [right.to_owned()].into(),
             object: Some(object.to_owned()),
-            passes_on: false,
+            is_grantable: false,
             is_taken: false,
         }
     }
 
-    /// The statement after which `account` has it, perhaps so that it may pass it on.
+    /// Returns the statement that applies this grant to `account`, optionally with the grant option.
     #[must_use]
-    pub fn to(&self, account: &str, passes_on: bool) -> String {
+    pub fn to(&self, account: &str, is_grantable: bool) -> String {
         if self.is_taken {
-            return format!("REVOKE {} FROM {account}", self.what());
+            return format!("REVOKE {} FROM {account}", self.privilege_clause());
         }
-        let option = match (passes_on || self.passes_on, &self.object) {
+        let option = match (is_grantable || self.is_grantable, &self.object) {
             (false, _) => "",
             (true, Some(_)) => " WITH GRANT OPTION",
             (true, None) => " WITH ADMIN OPTION",
         };
-        format!("GRANT {} TO {account}{option}", self.what())
+        format!("GRANT {} TO {account}{option}", self.privilege_clause())
     }
 
     pub(super) fn from(&self, account: &str) -> String {
         match self.is_taken {
-            true => format!("GRANT {} TO {account}", self.what()),
-            false => format!("REVOKE {} FROM {account}", self.what()),
+            true => format!("GRANT {} TO {account}", self.privilege_clause()),
+            false => format!("REVOKE {} FROM {account}", self.privilege_clause()),
         }
     }
 
-    /// Splits it into one grant for each right.
+    /// Splits the grant into one grant for each privilege.
     pub(super) fn split(&self) -> Vec<Self> {
         let single = |right: &String| Self {
             rights: [right.clone()].into(),
@@ -57,13 +57,13 @@ impl Grant {
         self.rights.iter().map(single).collect()
     }
 
-    /// Returns whether it gives one of these rights on this object.
+    /// Returns whether the grant gives any of these privileges on this object.
     pub(super) fn gives_any(&self, rights: &[&str], object: &str) -> bool {
         let gives = |right: &&str| self.rights.contains(*right);
         !self.is_taken && self.object.as_deref() == Some(object) && (gives(&ALL) || rights.iter().any(gives))
     }
 
-    fn what(&self) -> String {
+    fn privilege_clause(&self) -> String {
         let rights: Vec<&str> = self.rights.iter().map(String::as_str).collect();
         match &self.object {
             Some(object) => format!("{} ON {object}", rights.join(", ")),
@@ -72,30 +72,30 @@ impl Grant {
     }
 }
 
-/// What is to be taken from an account with `had`, and what is to be given to it, so that it can do what one with `wanted` can.
-/// Taken first: `ALL PRIVILEGES` cannot be made less in one statement.
+/// Returns the grants to revoke and the grants to add, so that an account with `had` can do what an account with
+/// `wanted` can. The revokes must run first, because `ALL PRIVILEGES` cannot be reduced in one statement.
 pub(super) fn difference(had: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Grant>) {
-    let on = |grants: &[Grant], like: &Grant| -> BTreeSet<String> {
+    let privileges_on = |grants: &[Grant], like: &Grant| -> BTreeSet<String> {
         let same = grants
             .iter()
             .filter(|grant| grant.object == like.object && grant.is_taken == like.is_taken);
         same.flat_map(|grant| grant.rights.clone()).collect()
     };
-    let (mut taken, mut given) = (Vec::new(), Vec::new());
+    let (mut to_revoke, mut to_grant) = (Vec::new(), Vec::new());
     for had in had {
-        let kept = on(wanted, had);
+        let kept = privileges_on(wanted, had);
         let rights: BTreeSet<String> = had.rights.difference(&kept).cloned().collect();
         if !rights.is_empty() && !kept.contains(ALL) {
-            taken.push(Grant { rights, ..had.clone() });
+            to_revoke.push(Grant { rights, ..had.clone() });
         }
     }
     for wanted in wanted {
-        let (has, loses) = (on(had, wanted), on(&taken, wanted));
+        let (has, loses) = (privileges_on(had, wanted), privileges_on(&to_revoke, wanted));
         if loses.contains(ALL) || !wanted.rights.is_subset(&has) {
-            given.push(wanted.clone());
+            to_grant.push(wanted.clone());
         }
     }
-    (taken, given)
+    (to_revoke, to_grant)
 }
 
 #[cfg(test)]
@@ -116,9 +116,9 @@ mod tests {
             "GRANT BACKUP_ADMIN,CLONE_ADMIN ON *.* TO `shop`@`%`",
             "SET DEFAULT ROLE `r` FOR `shop`@`%`",
         ]);
-        let told: Vec<String> = owner.iter().map(|grant| grant.to("`x`@`%`", false)).collect();
+        let statements: Vec<String> = owner.iter().map(|grant| grant.to("`x`@`%`", false)).collect();
         assert_eq!(
-            told,
+            statements,
             [
                 "GRANT INSERT, SELECT (`Host`), SELECT (`User`) ON `shop`.`a ON b` TO `x`@`%` WITH GRANT OPTION",
                 "GRANT `r`@`%` TO `x`@`%`",

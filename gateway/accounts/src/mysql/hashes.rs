@@ -1,4 +1,4 @@
-//! What MariaDB keeps in place of passwords.
+//! Computes the password hashes that MariaDB stores.
 
 use std::fmt::Write as _;
 
@@ -9,15 +9,15 @@ use zeroize::Zeroizing;
 
 use crate::password::Password;
 
-/// As many as MariaDB and MySQL themselves do, and letters in the salt.
+/// The number of rounds and the length of the salt, as MariaDB and MySQL themselves use them.
 const ROUNDS: u32 = 5000;
-const SALT: usize = 20;
+const SALT_LENGTH: usize = 20;
 
-/// The hash of a password for this plugin.
+/// Hashes a password for this authentication plugin.
 pub(super) fn hash(plugin: &str, password: &Password) -> String {
     let password = password.expose().as_bytes();
     if plugin == "caching_sha2_password" {
-        let salt = Alphanumeric.sample_string(&mut rand::rng(), SALT);
+        let salt = Alphanumeric.sample_string(&mut rand::rng(), SALT_LENGTH);
         return format!(
             "$A${:03X}${salt}{}",
             ROUNDS / 1000,
@@ -32,8 +32,8 @@ pub(super) fn hash(plugin: &str, password: &Password) -> String {
         })
 }
 
-/// SHA-crypt with SHA-256, as <https://www.akkadia.org/drepper/SHA-crypt.txt> specifies it, whose steps the numbers name.
-/// Libraries cut the salt after 16 letters; these servers do not.
+/// Computes SHA-crypt with SHA-256, as <https://www.akkadia.org/drepper/SHA-crypt.txt> specifies it. The numbers below
+/// refer to its steps. Libraries truncate the salt to 16 characters, but these servers do not.
 fn sha_crypt(password: &[u8], salt: &[u8]) -> String {
     let hash = |parts: &[&[u8]]| sha256(&Zeroizing::new(parts.concat()));
     let filled = |hash: [u8; 32], length| Zeroizing::new(hash.into_iter().cycle().take(length).collect::<Vec<_>>());
@@ -67,22 +67,22 @@ fn sha_crypt(password: &[u8], salt: &[u8]) -> String {
         parts.push(to);
         sum = hash(&parts);
     }
-    // 22: groups of three bytes, whose places go round.
+    // 22: groups of three bytes, whose positions rotate.
     let byte = |at: usize| sum.get(at).copied().map_or(0, u32::from);
     let (mut text, mut places) = (String::new(), [0, 10, 20]);
     for _ in 0..10 {
         let [high, middle, low] = places;
-        letters(byte(high) << 16 | byte(middle) << 8 | byte(low), 4, &mut text);
+        push_base64(byte(high) << 16 | byte(middle) << 8 | byte(low), 4, &mut text);
         places = [low + 1, high + 1, middle + 1];
     }
-    letters(byte(31) << 8 | byte(30), 3, &mut text);
+    push_base64(byte(31) << 8 | byte(30), 3, &mut text);
     text
 }
 
-fn letters(mut bits: u32, count: usize, text: &mut String) {
-    const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+fn push_base64(mut bits: u32, count: usize, text: &mut String) {
+    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     for _ in 0..count {
-        text.extend(LETTERS.get(bits as usize % 64).copied().map(char::from));
+        text.extend(ALPHABET.get(bits as usize % 64).copied().map(char::from));
         bits /= 64;
     }
 }

@@ -1,5 +1,5 @@
-//! Leases on MySQL and MariaDB. MySQL keeps the marks as the account's attributes. MariaDB has none, so each mark there is a right
-//! on a database that does not exist, such as `symbolon-7f3a12bc-end-1798166604`.
+//! Leases on MySQL and MariaDB. MySQL stores a lease's metadata as the account's attributes. MariaDB has no attributes,
+//! so each item there is a *mark*: a privilege on a nonexistent database, such as `symbolon-7f3a12bc-end-1798166604`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use async_trait::async_trait;
 use super::accounts::PLUGINS;
 use super::grants::Grant;
 use super::{Mysql, cell, name, named, quoted};
-use crate::lease::{Account, Id, Leases, Marks, New, no_account};
+use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
 use crate::password::Password;
 use crate::server::Server;
-use crate::{AccountError, Fault};
+use crate::{AccountError, ErrorCategory};
 
-/// Letters of a holder in one mark: the name of a database has at most 64.
-const PIECE: usize = 42;
+/// The number of characters of a holder that fit in one mark. A database name has at most 64.
+const HOLDER_CHUNK_CHARS: usize = 42;
 
 /// Global privileges with which a lease can create an account, give itself any role, or run code as another account.
 const ADMIN_PRIVILEGES: [&str; 6] = [
@@ -26,12 +26,13 @@ const ADMIN_PRIVILEGES: [&str; 6] = [
     "SET_ANY_DEFINER",
 ];
 
-/// How the marks of this managing account begin on MariaDB.
+/// Returns the prefix of this managing account's marks on MariaDB.
 fn prefix(manager: &str) -> String {
     format!("{}-", manager.replace('_', "-"))
 }
 
-/// A mark on MariaDB. The managing account holds `%`, and so may give all others.
+/// Returns the grant that stores a mark on MariaDB. The managing account holds the mark `%`, and so may grant all
+/// others.
 pub(super) fn mark(manager: &str, text: &str) -> Grant {
     Grant::on("SHOW VIEW", &format!("{}.*", name(&(prefix(manager) + text))))
 }
@@ -40,7 +41,7 @@ pub(super) fn mark(manager: &str, text: &str) -> Grant {
 impl Leases for Mysql {
     async fn prepare(&mut self) -> Result<(), AccountError> {
         match self.is_mariadb {
-            // Otherwise a late GRANT makes a dropped account again, without a password.
+            // Otherwise a late GRANT recreates a dropped account, without a password.
             true => self.run("SET SESSION sql_mode = 'NO_AUTO_CREATE_USER'").await,
             false => Ok(()),
         }
@@ -53,12 +54,12 @@ impl Leases for Mysql {
 
     async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
         if !self.is_mariadb && self.text("SELECT 0 /*!80021 + 1 */").await? != "1" {
-            let told = format!("{} cannot keep the end of a lease", self.address);
-            return Err(AccountError::new(told, "leases need MySQL 8.0.21 or later"));
+            let message = format!("{} cannot keep the end of a lease", self.address);
+            return Err(AccountError::new(message, "leases need MySQL 8.0.21 or later"));
         }
         let mut warnings = self.limit_warnings(like).await?;
         let grants = self.grants_with_roles(like).await?;
-        if grants.iter().any(|grant| grant.passes_on) {
+        if grants.iter().any(|grant| grant.is_grantable) {
             warnings.push(format!(
                 "{like} may pass its rights on, so its leases can give them to accounts that stay"
             ));
@@ -78,29 +79,29 @@ impl Leases for Mysql {
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError> {
-        let which = match id {
+        let condition = match id {
             Some(id) => format!("User = {}", quoted(&id.account(&self.user))),
             None => format!("User LIKE {}", quoted(&format!("{}%", self.user))),
         };
         let accounts = match self.is_mariadb {
             true => format!(
-                "SELECT 'account', User, IF(JSON_EXTRACT(Priv, '$.account_locked') LIKE 'true', 'Y', 'N') FROM mysql.global_priv WHERE {which}; \
-                 SELECT DISTINCT 'mark', User, Db FROM mysql.db WHERE {which} ORDER BY Db"
+                "SELECT 'account', User, IF(JSON_EXTRACT(Priv, '$.account_locked') LIKE 'true', 'Y', 'N') FROM mysql.global_priv WHERE {condition}; \
+                 SELECT DISTINCT 'mark', User, Db FROM mysql.db WHERE {condition} ORDER BY Db"
             ),
             false => format!(
-                "SELECT 'account', User, account_locked, User_attributes->>'$.metadata' FROM mysql.user WHERE {which}"
+                "SELECT 'account', User, account_locked, User_attributes->>'$.metadata' FROM mysql.user WHERE {condition}"
             ),
         };
-        let asked = format!(
-            "SELECT 'clock', UNIX_TIMESTAMP(); {accounts}; SELECT 'session', User FROM information_schema.processlist WHERE {which}"
+        let query = format!(
+            "SELECT 'clock', UNIX_TIMESTAMP(); {accounts}; SELECT 'session', User FROM information_schema.processlist WHERE {condition}"
         );
-        let (mut now_s, mut found) = (0, BTreeMap::<String, Account>::new());
+        let (mut now_s, mut by_name) = (0, BTreeMap::<String, Account>::new());
         let prefix = prefix(&self.user);
-        for row in self.rows(&asked).await? {
+        for row in self.rows(&query).await? {
             let (user, text) = (cell(&row, 1), cell(&row, 2));
-            match (cell(&row, 0).as_str(), found.get_mut(&user)) {
+            match (cell(&row, 0).as_str(), by_name.get_mut(&user)) {
                 ("clock", _) => now_s = user.parse().unwrap_or_default(),
-                // Another host of it.
+                // This row is another host of the same account.
                 ("account", Some(account)) => account.is_open |= text == "N",
                 ("account", None) => {
                     let account = Id::of_account(&user, &self.user).map(|id| Account {
@@ -108,10 +109,10 @@ impl Leases for Mysql {
                         name: user.clone(),
                         sessions: 0,
                         is_open: text == "N",
-                        marks: Marks::of_json(&cell(&row, 3)),
+                        marks: LeaseMetadata::from_json(&cell(&row, 3)),
                         now_s,
                     });
-                    found.extend(account.map(|account| (user, account)));
+                    by_name.extend(account.map(|account| (user, account)));
                 }
                 ("mark", Some(Account { marks, .. })) => {
                     match text.strip_prefix(&prefix).and_then(|mark| mark.split_once('-')) {
@@ -125,39 +126,39 @@ impl Leases for Mysql {
                 _ => {}
             }
         }
-        Ok((now_s, found.into_values().collect()))
+        Ok((now_s, by_name.into_values().collect()))
     }
 
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
         let (user, holder) = (new.id.account(&self.user), new.holder.word());
         let hosts = self.hosts(new.like).await?;
         let (first, _) = hosts.first().ok_or_else(|| no_account(&self.address, new.like))?;
-        let each = hosts.iter().map(|(host, plugin)| {
+        let user_clauses = hosts.iter().map(|(host, plugin)| {
             let plugin = PLUGINS
                 .into_iter()
                 .find(|known| known == plugin)
-                .unwrap_or(self.usual_plugin());
-            format!("{} {}", named(&user, host), self.identified(plugin, new.password))
+                .unwrap_or(self.default_plugin());
+            format!("{} {}", named(&user, host), self.identified_clause(plugin, new.password))
         });
         // The program knows its password already. No certificate has this issuer, so it cannot log in until `equip` has given the
         // account its real restrictions.
         let create = format!(
             "CREATE USER {} REQUIRE ISSUER 'not ready' PASSWORD EXPIRE NEVER",
-            Vec::from_iter(each).join(", ")
+            Vec::from_iter(user_clauses).join(", ")
         );
         if !self.is_mariadb {
-            let marks = Marks {
+            let marks = LeaseMetadata {
                 holder: Some(holder),
                 end: Some(end_s),
-                ..Marks::default()
+                ..LeaseMetadata::default()
             };
             return self.run(&format!("{create} ATTRIBUTE {}", quoted(&marks.json()))).await;
         }
-        let pieces = holder.as_bytes().chunks(PIECE).enumerate();
+        let pieces = holder.as_bytes().chunks(HOLDER_CHUNK_CHARS).enumerate();
         let pieces = pieces.map(|(number, piece)| format!("{number}-{}", String::from_utf8_lossy(piece)));
         let marks = pieces.chain([format!("end-{end_s}")]);
         let marks = marks.map(|text| mark(&self.user, &text).to(&named(&user, first), false));
-        // The server runs a block to its end, also if this process dies.
+        // The server runs a block to its end, even if this process dies.
         self.run(&format!(
             "BEGIN NOT ATOMIC {create}; {}; END",
             Vec::from_iter(marks).join("; ")
@@ -171,7 +172,7 @@ impl Leases for Mysql {
         let mut missing = self.copy_grants(new.like, &account.name).await?;
         match self.copy_default_roles(new.like, &account.name).await {
             // The default role may be among the missing privileges.
-            Err(trouble) if !missing.is_empty() && !trouble.is_of_absence() => missing.push(trouble),
+            Err(error) if !missing.is_empty() && !error.is_of_absence() => missing.push(error),
             result => result?,
         }
         Ok(missing)
@@ -180,9 +181,9 @@ impl Leases for Mysql {
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError> {
         let (first, all) = self.with_hosts(account).await?;
         if !self.is_mariadb {
-            let marks = Marks {
+            let marks = LeaseMetadata {
                 end: Some(end_s),
-                ..Marks::default()
+                ..LeaseMetadata::default()
             };
             return self
                 .run(&format!("ALTER USER {all} ATTRIBUTE {}", quoted(&marks.json())))
@@ -201,9 +202,9 @@ impl Leases for Mysql {
     async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
         let (first, all) = self.with_hosts(account).await?;
         let lock = format!("ALTER USER {all} ACCOUNT LOCK");
-        let marks = Marks {
+        let marks = LeaseMetadata {
             shut: Some(at_s),
-            ..Marks::default()
+            ..LeaseMetadata::default()
         };
         self.run(&match self.is_mariadb {
             true => format!(
@@ -217,8 +218,9 @@ impl Leases for Mysql {
 
     async fn kill(&mut self, account: &Account) -> Result<(), AccountError> {
         match self.kill_sessions(&account.name).await {
-            // On managed servers nobody may pass that right on. The account ends them itself, with a password that only we know.
-            Err(trouble) if trouble.fault == Fault::Rights && self.text("SELECT @@read_only + 0").await? == "0" => {
+            // On managed servers, nobody may grant that privilege. So the account terminates its own sessions, with a
+            // password that only we know.
+            Err(error) if error.fault == ErrorCategory::PermissionDenied && self.text("SELECT @@read_only + 0").await? == "0" => {
                 let (_, all) = self.with_hosts(account).await?;
                 let unlimited = "MAX_USER_CONNECTIONS 0 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0";
                 self.run(&format!("ALTER USER {all} REQUIRE NONE WITH {unlimited}"))
@@ -226,16 +228,16 @@ impl Leases for Mysql {
                 let ended = self.shut_out(&account.name, &Password::random()).await;
                 self.run(&format!("ALTER USER {all} ACCOUNT LOCK")).await.and(ended)
             }
-            done => done,
+            result => result,
         }
     }
 
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError> {
         let (_, all) = self.with_hosts(account).await?;
-        if let Some(made) = self.defined_by(&account.name).await?.first() {
-            let told = format!("{made} runs as {}, and would fail without it", account.name);
+        if let Some(object) = self.defined_by(&account.name).await?.first() {
+            let message = format!("{object} runs as {}, and would fail without it", account.name);
             return Err(AccountError::new(
-                told,
+                message,
                 "drop it, or make it again with another DEFINER",
             ));
         }
@@ -261,7 +263,8 @@ impl Mysql {
         Ok(grants)
     }
 
-    /// An account with its first host, which has the marks on MariaDB, and with all of them.
+    /// Returns the quoted account with its first host, which holds the marks on MariaDB, and the list of the account
+    /// with all its hosts.
     async fn with_hosts(&mut self, account: &Account) -> Result<(String, String), AccountError> {
         let hosts = self.hosts(&account.name).await?;
         let all: Vec<String> = hosts.iter().map(|(host, _)| named(&account.name, host)).collect();
@@ -274,9 +277,9 @@ impl Mysql {
         Ok((all.first().ok_or_else(gone)?.clone(), all.join(", ")))
     }
 
-    /// The views, routines, triggers and events that run with an account's rights.
+    /// Lists the views, routines, triggers and events that run with an account's privileges.
     async fn defined_by(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
-        // We see them with the rights that made them.
+        // They are visible with the roles that were used to create them.
         if let Some((_, roles)) = self.roles(account).await?.first() {
             self.run(&format!("SET ROLE {roles}")).await?;
         }
@@ -288,12 +291,12 @@ impl Mysql {
             ("trigger", "TRIGGER", ""),
             ("event", "EVENT", ""),
         ];
-        let asked = kinds.map(|(kind, column, only)| {
+        let query = kinds.map(|(kind, column, only)| {
             format!(
                 "SELECT CONCAT('the {kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{kind}s \
                  WHERE DEFINER LIKE {definer} {only}"
             )
         });
-        self.texts(&asked.join("; ")).await
+        self.query_column(&query.join("; ")).await
     }
 }

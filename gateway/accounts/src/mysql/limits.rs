@@ -40,13 +40,13 @@ impl Mysql {
         };
         let mut warnings = Vec::new();
         let needs_certificate = users_where("(ssl_type = 'X509' OR x509_issuer <> '' OR x509_subject <> '')");
-        if !self.texts(&needs_certificate).await?.is_empty() {
+        if !self.query_column(&needs_certificate).await?.is_empty() {
             warnings.push(format!(
                 "{account} requires a client certificate, and so do its leases: programs must bring their own"
             ));
         }
         let has_factors = users_where("User_attributes->'$.multi_factor_authentication' IS NOT NULL");
-        if !self.is_mariadb && !self.texts(&has_factors).await?.is_empty() {
+        if !self.is_mariadb && !self.query_column(&has_factors).await?.is_empty() {
             warnings.push(format!(
                 "{account} uses multi-factor authentication, but its leases need only their password"
             ));
@@ -79,7 +79,7 @@ impl Mysql {
         Ok(limits)
     }
 
-    /// Returns `None` if a column has an unknown value.
+    /// Builds the `ALTER USER` clauses for a row's restrictions. Returns `None` if a column has an unknown value.
     fn clauses(&self, row: &MySqlRow, requires_tls: bool) -> Option<String> {
         let requirement = match cell(row, 1).as_str() {
             "" if !requires_tls => "NONE".to_owned(),

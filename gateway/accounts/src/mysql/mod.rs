@@ -1,5 +1,5 @@
-//! MySQL 8 and later, and MariaDB 10.4 and later. An account there is a name with hosts, each of which has a password of its
-//! own; all get the same.
+//! Support for MySQL 8 and later, and MariaDB 10.4 and later. An account there is a user name with several hosts, each
+//! of which has its own password. All of them get the same password.
 
 mod accounts;
 mod grants;
@@ -22,22 +22,22 @@ pub use show_grants::{UnknownSyntax, parse as parse_grant};
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCKED_FOR, LOOK_EVERY, Server, WITHIN, late, lines, locked};
-use crate::{AccountError, Fault};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, SERVER_TIMEOUT, timeout_error, lines, locked};
+use crate::{AccountError, ErrorCategory};
 
-/// What the server answers to a login that it refuses, and to statements that need more rights.
-const REFUSED: [u16; 2] = [1045, 1698];
-const NO_RIGHT: [u16; 10] = [1044, 1045, 1095, 1142, 1143, 1227, 1370, 1410, 1698, 1787];
-/// Of accounts that are locked, or whose password has expired.
-const LOCKED: [u16; 4] = [1820, 1862, 3118, BLOCKED];
-/// Of accounts with too many failed logins on MariaDB.
-const BLOCKED: u16 = 4151;
-/// Of accounts that have as many sessions as they may, or may not use the database.
-const NO_SESSION: [u16; 3] = [1044, 1203, 1226];
-/// Of rights on what somebody has dropped since.
-const GONE: [u16; 3] = [1054, 1146, 1305];
+/// The server's error codes for a rejected login, and for statements that need more privileges.
+const LOGIN_REJECTED_CODES: [u16; 2] = [1045, 1698];
+const PERMISSION_DENIED_CODES: [u16; 10] = [1044, 1045, 1095, 1142, 1143, 1227, 1370, 1410, 1698, 1787];
+/// The error codes for accounts that are locked, or whose password has expired.
+const ACCOUNT_LOCKED_CODES: [u16; 4] = [1820, 1862, 3118, ACCOUNT_BLOCKED_CODE];
+/// MariaDB's error code for an account with too many failed logins.
+const ACCOUNT_BLOCKED_CODE: u16 = 4151;
+/// The error codes for accounts that have reached their session limit, or may not use the database.
+const NO_SESSION_CODES: [u16; 3] = [1044, 1203, 1226];
+/// The error codes for privileges on an object that has since been dropped.
+const OBJECT_DROPPED_CODES: [u16; 3] = [1054, 1146, 1305];
 
-/// A session on a server.
+/// A session on a MySQL or MariaDB server.
 pub(crate) struct Mysql {
     connection: MySqlConnection,
     address: Address,
@@ -49,7 +49,7 @@ impl Mysql {
     pub(crate) async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
         let mode = match address.tls {
             true => MySqlSslMode::VerifyIdentity,
-            // MySQL takes passwords over encrypted connections only, with a certificate that it has made itself.
+            // MySQL accepts passwords only over encrypted connections, for which it generates its own certificate.
             false => MySqlSslMode::Preferred,
         };
         let options = MySqlConnectOptions::new()
@@ -60,23 +60,23 @@ impl Mysql {
             .username(user)
             .password(password.expose())
             .disable_statement_logging();
-        let opened = timeout(WITHIN, options.connect()).await.map_err(|_| late(address))?;
-        let connection = opened.map_err(|error| match number(&error) {
-            Some(code) if REFUSED.contains(&code) => AccountError::refused_login(address, user),
-            Some(code) if LOCKED.contains(&code) => {
+        let opened = timeout(SERVER_TIMEOUT, options.connect()).await.map_err(|_| timeout_error(address))?;
+        let connection = opened.map_err(|error| match error_code(&error) {
+            Some(code) if LOGIN_REJECTED_CODES.contains(&code) => AccountError::refused_login(address, user),
+            Some(code) if ACCOUNT_LOCKED_CODES.contains(&code) => {
                 let statement = match code {
-                    BLOCKED => "FLUSH PRIVILEGES".to_owned(),
+                    ACCOUNT_BLOCKED_CODE => "FLUSH PRIVILEGES".to_owned(),
                     _ => format!("ALTER USER {} ACCOUNT UNLOCK", name(user)),
                 };
                 AccountError::locked(address, user, &statement).because(error.to_string())
             }
-            Some(code) if NO_SESSION.contains(&code) => AccountError {
-                fault: Fault::Session,
+            Some(code) if NO_SESSION_CODES.contains(&code) => AccountError {
+                fault: ErrorCategory::Session,
                 message: format!("{address} accepts the password of {user}, but opens no session"),
                 next: "give the account more sessions, or permission to use the database".to_owned(),
-                ..failed(address, user, &error)
+                ..to_account_error(address, user, &error)
             },
-            _ => failed(address, user, &error),
+            _ => to_account_error(address, user, &error),
         })?;
         let mut server = Self {
             connection,
@@ -84,7 +84,7 @@ impl Mysql {
             user: user.to_owned(),
             is_mariadb: false,
         };
-        // How this session writes names and texts, and reads ours.
+        // These settings fix how the session quotes names and strings, and how it parses ours.
         server
             .run("SET SESSION sql_mode = '', sql_quote_show_create = 1, wait_timeout = 60, lock_wait_timeout = 20")
             .await?;
@@ -93,16 +93,16 @@ impl Mysql {
     }
 
     async fn rows(&mut self, statement: &str) -> Result<Vec<MySqlRow>, AccountError> {
-        let asking = sqlx::raw_sql(AssertSqlSafe(statement)).fetch_all(&mut self.connection);
-        let done = timeout(WITHIN, asking).await.map_err(|_| late(&self.address))?;
-        done.map_err(|error| failed(&self.address, &self.user, &error))
+        let query = sqlx::raw_sql(AssertSqlSafe(statement)).fetch_all(&mut self.connection);
+        let result = timeout(SERVER_TIMEOUT, query).await.map_err(|_| timeout_error(&self.address))?;
+        result.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
     async fn run(&mut self, statement: &str) -> Result<(), AccountError> {
         self.rows(statement).await.map(drop)
     }
 
-    /// The only text of the answer; empty if there is none.
+    /// Runs a query and returns its first cell, or an empty string if there is none.
     async fn text(&mut self, statement: &str) -> Result<String, AccountError> {
         Ok(self
             .rows(statement)
@@ -112,28 +112,28 @@ impl Mysql {
             .unwrap_or_default())
     }
 
-    /// The only texts of an answer's rows.
-    async fn texts(&mut self, statement: &str) -> Result<Vec<String>, AccountError> {
+    /// Runs a query and returns its first column.
+    async fn query_column(&mut self, statement: &str) -> Result<Vec<String>, AccountError> {
         Ok(self.rows(statement).await?.iter().map(|row| cell(row, 0)).collect())
     }
 
-    /// How to state a password. MariaDB writes statements into its logs as they are, so that it gets the hash.
-    fn identified(&self, plugin: &str, password: &Password) -> String {
+    /// Returns the `IDENTIFIED` clause for a password. MariaDB logs statements verbatim, so it is sent only the hash.
+    fn identified_clause(&self, plugin: &str, password: &Password) -> String {
         match self.is_mariadb {
             true => format!("IDENTIFIED VIA {plugin} USING {}", quoted(&hash(plugin, password))),
             false => format!("IDENTIFIED WITH {plugin} BY {}", quoted(password.expose())),
         }
     }
 
-    /// Ends all sessions of an account but this one.
+    /// Terminates all sessions of an account except this one.
     async fn kill_sessions(&mut self, account: &str) -> Result<(), AccountError> {
-        let this = self.text("SELECT CAST(connection_id() AS CHAR)").await?;
+        let own_id = self.text("SELECT CAST(connection_id() AS CHAR)").await?;
         for (user, _, id) in self.processes().await? {
-            if user == account && id != this {
-                // It may have ended meanwhile.
+            if user == account && id != own_id {
+                // The session may have closed in the meantime.
                 match self.run(&format!("KILL {id}")).await {
-                    Err(trouble) if !trouble.because.iter().any(|why| why.contains("Unknown thread")) => {
-                        return Err(trouble);
+                    Err(error) if !error.because.iter().any(|reason| reason.contains("Unknown thread")) => {
+                        return Err(error);
                     }
                     _ => {}
                 }
@@ -142,7 +142,7 @@ impl Mysql {
         Ok(())
     }
 
-    fn usual_plugin(&self) -> &'static str {
+    fn default_plugin(&self) -> &'static str {
         if self.is_mariadb {
             "mysql_native_password"
         } else {
@@ -150,7 +150,7 @@ impl Mysql {
         }
     }
 
-    /// The sessions that this user may see: user, host, id.
+    /// Lists the sessions that this user may see, as user, host and id.
     async fn processes(&mut self) -> Result<Vec<(String, String, String)>, AccountError> {
         let rows = self.rows("SHOW PROCESSLIST").await?;
         let process = |row: &MySqlRow| {
@@ -167,7 +167,7 @@ impl Server for Mysql {
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
         let hash = sha256(format!("symbolon rotation {owner}").as_bytes());
         let name: String = hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        let until = Instant::now() + LOCKED_FOR;
+        let until = Instant::now() + LOCK_TIMEOUT;
         while self
             .text(&format!("SELECT CAST(GET_LOCK('{name}', 0) AS CHAR)"))
             .await?
@@ -176,7 +176,7 @@ impl Server for Mysql {
             if Instant::now() >= until {
                 return Err(locked(owner));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Server for Mysql {
             changes.push(format!(
                 "{} {}",
                 named(account, &host),
-                self.identified(&plugin, password)
+                self.identified_clause(&plugin, password)
             ));
         }
         if changes.is_empty() {
@@ -230,9 +230,9 @@ impl Server for Mysql {
             quoted(account),
             time.as_secs()
         );
-        match self.texts(&ended).await {
+        match self.query_column(&ended).await {
             // On some managed servers nobody may see that.
-            Err(trouble) if matches!(trouble.fault, Fault::Rights | Fault::Gone) => Ok(false),
+            Err(error) if matches!(error.fault, ErrorCategory::PermissionDenied | ErrorCategory::ObjectDropped) => Ok(false),
             found => Ok(!found?.is_empty()),
         }
     }
@@ -242,7 +242,8 @@ impl Server for Mysql {
     }
 
     async fn end_sessions(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
-        // Each user may end its own sessions; for those of others, many admins have no right to pass on.
+        // Every user may terminate its own sessions, whereas many admins cannot grant the privilege to terminate those
+        // of others.
         let mut own = Self::log_in(&self.address, account, password).await?;
         own.kill_sessions(account).await
     }
@@ -251,7 +252,7 @@ impl Server for Mysql {
         self.set_password(account, password).await?;
         let hosts = self.hosts(account).await?;
         let all: Vec<String> = hosts.iter().map(|(host, _)| named(account, host)).collect();
-        // So that it can end its sessions. With this password nobody else gets in.
+        // The account is unlocked so that it can terminate its sessions. Nobody else knows this password.
         self.run(&format!("ALTER USER {} ACCOUNT UNLOCK", all.join(", ")))
             .await?;
         if !self.is_mariadb {
@@ -265,13 +266,13 @@ impl Server for Mysql {
     }
 }
 
-/// A text or number of a row; empty if there is none.
+/// Returns a cell of a row as text, or an empty string if there is none.
 fn cell(row: &MySqlRow, column: usize) -> String {
     let text = row.try_get_unchecked::<Option<String>, _>(column);
     text.ok().flatten().unwrap_or_default()
 }
 
-/// An account, as the server writes it.
+/// Quotes a user and a host as an account name.
 fn named(user: &str, host: &str) -> String {
     format!("{}@{}", name(user), name(host))
 }
@@ -284,65 +285,65 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-fn number(error: &sqlx::Error) -> Option<u16> {
+fn error_code(error: &sqlx::Error) -> Option<u16> {
     let answer = error.as_database_error()?;
     Some(answer.try_downcast_ref::<MySqlDatabaseError>()?.number())
 }
 
-fn failed(address: &Address, user: &str, error: &sqlx::Error) -> AccountError {
-    let why = match error {
+fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> AccountError {
+    let reason = match error {
         sqlx::Error::Database(answer) => answer.message().to_owned(),
         sqlx::Error::Io(error) => error.to_string(),
         sqlx::Error::Tls(error) => error.to_string(),
         error => error.to_string(),
     };
-    let Some(code) = number(error) else {
-        let next = match why.as_str() {
-            why if why.contains("does not support TLS") => {
+    let Some(code) = error_code(error) else {
+        let next = match reason.as_str() {
+            reason if reason.contains("does not support TLS") => {
                 "let the server encrypt (ssl_cert, ssl_key); if the network protects the connection, add ?ssl-mode=disabled to the address"
             }
-            why if why.contains("certificate") => return AccountError::distrusted(address, why),
+            reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
             _ => "check host and port, and whether the server listens there",
         };
-        return AccountError::away(address, why, next);
+        return AccountError::away(address, reason, next);
     };
-    let (told, next, fault) = match code {
+    let (message, next, fault) = match code {
         1049 => (
             format!("{address}: there is no such database"),
             "check the end of the address: mysql://ADMIN@HOST/DATABASE",
-            Fault::Other,
+            ErrorCategory::Other,
         ),
         1129 | 1130 => (
             format!("{address} does not let {user} in from here"),
             "the hosts of its account say from where it may log in",
-            Fault::Other,
+            ErrorCategory::Other,
         ),
-        code if NO_RIGHT.contains(&code) => (
+        code if PERMISSION_DENIED_CODES.contains(&code) => (
             format!("{user} may not do that on {address}"),
             "as an admin who may: run the same symbolon database add again",
-            Fault::Rights,
+            ErrorCategory::PermissionDenied,
         ),
-        _ if why.contains("GET_LOCK") => (
+        _ if reason.contains("GET_LOCK") => (
             format!("{address} allows no locks, which keep two changes of a password apart"),
             "on Percona XtraDB Cluster: SET GLOBAL pxc_strict_mode = PERMISSIVE; or let a program of yours change passwords: symbolon rotation add --help",
-            Fault::Other,
+            ErrorCategory::Other,
         ),
-        1290 if why.contains("strict") => (
+        1290 if reason.contains("strict") => (
             format!("{address} checks passwords, and takes none as a hash"),
             "SET GLOBAL strict_password_validation = OFF; only the hash is sent, because the server's logs show what it gets",
-            Fault::Other,
+            ErrorCategory::Other,
         ),
-        code if GONE.contains(&code) => (format!("{address} lacks it"), "see the reason", Fault::Gone),
-        // Too weak, or used before: a call that was interrupted may have set it already.
+        code if OBJECT_DROPPED_CODES.contains(&code) => (format!("{address} lacks it"), "see the reason", ErrorCategory::ObjectDropped),
+        // The password is too weak, or was used before: an interrupted call may have set it already.
         1819 | 3638 => (
             format!("{address} refuses the new password"),
             "see the reason",
-            Fault::NewPassword,
+            ErrorCategory::NewPassword,
         ),
-        _ => (format!("{address} refuses"), "see the reason", Fault::Other),
+        _ => (format!("{address} refuses"), "see the reason", ErrorCategory::Other),
     };
     AccountError {
         fault,
-        ..AccountError::new(told, next).because(why)
+        ..AccountError::new(message, next).because(reason)
     }
 }

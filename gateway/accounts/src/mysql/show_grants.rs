@@ -16,7 +16,7 @@ pub struct UnknownSyntax;
 /// Parses one line, and returns the grant and its recipient. Returns `None` for a line that gives no privilege.
 ///
 /// # Errors
-/// [`UnknownSyntax`].
+/// Fails with [`UnknownSyntax`] if the line does not fit the grammar.
 pub fn parse(line: &str) -> Result<Option<(Grant, String)>, UnknownSyntax> {
     // Default roles are read from the server's tables, and a proxy privilege is never copied.
     if line.starts_with("SET DEFAULT ROLE ") || line.starts_with("GRANT PROXY ON ") {
@@ -36,7 +36,7 @@ pub fn parse(line: &str) -> Result<Option<(Grant, String)>, UnknownSyntax> {
             .ok_or(UnknownSyntax)?,
     };
     let recipient = parser.account().ok_or(UnknownSyntax)?;
-    let passes_on = match (object.as_deref(), parser.rest.trim()) {
+    let is_grantable = match (object.as_deref(), parser.rest.trim()) {
         (_, "") => false,
         (None, "WITH ADMIN OPTION") | (Some(_), "WITH GRANT OPTION") => true,
         // MariaDB appends the account's password hash, certificate subject and limits to its global privileges.
@@ -51,7 +51,7 @@ pub fn parse(line: &str) -> Result<Option<(Grant, String)>, UnknownSyntax> {
     let grant = Grant {
         rights,
         object,
-        passes_on,
+        is_grantable,
         is_taken,
     };
     Ok((!grant.rights.is_empty()).then_some((grant, recipient)))
@@ -78,7 +78,7 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> Option<&'a str> {
         let text = self.rest.trim_start_matches(' ');
-        let end = text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
         let (word, rest) = text.split_at(end.unwrap_or(text.len()));
         self.rest = rest;
         (!word.is_empty()).then_some(word)

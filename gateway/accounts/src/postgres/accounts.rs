@@ -1,4 +1,5 @@
-//! The accounts that rotations need: the one that changes others, and twins.
+//! Sets up the accounts that rotations need: the managing account, and twins, which alternate with a program's original
+//! account.
 
 use std::collections::BTreeMap;
 
@@ -6,25 +7,25 @@ use async_trait::async_trait;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::error::SqlState;
 
-use super::{OLDEST, Postgres};
+use super::{OLDEST_VERSION, Postgres};
 use crate::AccountError;
 use crate::password::Password;
 use crate::server::{Setup, taken};
 
-/// PostgreSQL cuts longer names.
+/// The maximum length of a role name. PostgreSQL truncates longer names.
 const NAME_MAX: usize = 63;
 
-/// A setting of an account: the database for which it is meant, if it is not for all, and its name.
+/// The key of an account's setting: the database to which it applies, or `None` for all, and the setting's name.
 type Setting = (Option<String>, String);
 type Settings = BTreeMap<Setting, String>;
 
 #[async_trait]
 impl Setup for Postgres {
     async fn version(&mut self) -> Result<String, AccountError> {
-        let asked = "SELECT current_setting('server_version_num')::int, current_setting('server_version')";
-        let row = self.within(self.client.query_one(asked, &[])).await?;
+        let query = "SELECT current_setting('server_version_num')::int, current_setting('server_version')";
+        let row = self.within(self.client.query_one(query, &[])).await?;
         let version: String = row.get(1);
-        match row.get::<_, i32>(0) < OLDEST {
+        match row.get::<_, i32>(0) < OLDEST_VERSION {
             true => Err(AccountError::new(
                 format!("{} is PostgreSQL {version}", self.address),
                 "rotation needs PostgreSQL 14 or later",
@@ -43,8 +44,8 @@ impl Setup for Postgres {
     }
 
     async fn may_create(&mut self) -> Result<(), AccountError> {
-        let asked = "SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user";
-        match self.within(self.client.query_one(asked, &[])).await?.get(0) {
+        let query = "SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user";
+        match self.within(self.client.query_one(query, &[])).await?.get(0) {
             true => Ok(()),
             false => Err(AccountError::new(
                 format!("{} may not create accounts on {}", self.user, self.address),
@@ -57,8 +58,8 @@ impl Setup for Postgres {
     }
 
     async fn may_change(&mut self, account: &str) -> Result<(), AccountError> {
-        let asked = "SELECT rolsuper, pg_has_role(oid, 'MEMBER'), rolreplication OR rolbypassrls FROM pg_roles WHERE rolname = $1";
-        let row = self.within(self.client.query_opt(asked, &[&account])).await?;
+        let query = "SELECT rolsuper, pg_has_role(oid, 'MEMBER'), rolreplication OR rolbypassrls FROM pg_roles WHERE rolname = $1";
+        let row = self.within(self.client.query_opt(query, &[&account])).await?;
         let row = row.ok_or_else(|| {
             AccountError::new(
                 format!("{} has no account {account}", self.address),
@@ -66,10 +67,10 @@ impl Setup for Postgres {
             )
         })?;
         if !row.get::<_, bool>(0) && row.get(2) {
-            let told = format!(
+            let message = format!(
                 "{account} may replicate, or read past row security, and only superusers can change its password"
             );
-            return Err(AccountError::new(told, "give the program an ordinary account"));
+            return Err(AccountError::new(message, "give the program an ordinary account"));
         }
         match (row.get(0), row.get(1)) {
             (false, true) => Ok(()),
@@ -90,17 +91,17 @@ impl Setup for Postgres {
     }
 
     async fn is_twin(&mut self, account: &str, owner: &str) -> Result<bool, AccountError> {
-        // Also if another account of ours made it: `make_twin` says what to do then.
+        // This includes twins that another managing account created. `make_twin` then says what to do.
         let comment = self.comment(account).await?.flatten().unwrap_or_default();
         Ok(comment.starts_with(&format!("takes turns with {owner};")))
     }
 
     async fn make_twin(&mut self, owner: &str, twin: &str) -> Result<Option<Password>, AccountError> {
         if twin.len() > NAME_MAX {
-            let told =
+            let message =
                 format!("{owner} takes turns with {twin}, and names have at most {NAME_MAX} bytes on PostgreSQL");
             return Err(AccountError::new(
-                told,
+                message,
                 "give the program an account with a shorter name",
             ));
         }
@@ -114,12 +115,12 @@ impl Setup for Postgres {
             }
         }
         let password = Password::random();
-        let (account, whose) = (escape_identifier(twin), escape_identifier(owner));
+        let (account, quoted_owner) = (escape_identifier(twin), escape_identifier(owner));
         // Sent together, they are one transaction.
         let (role, mark) = (escape_literal(owner), escape_literal(&mark));
-        let statements = |kept: &str| {
+        let statements = |hash: &str| {
             format!(
-                "CREATE ROLE {account} LOGIN PASSWORD {kept} IN ROLE {whose}; GRANT {account} TO CURRENT_USER; \
+                "CREATE ROLE {account} LOGIN PASSWORD {hash} IN ROLE {quoted_owner}; GRANT {account} TO CURRENT_USER; \
                  ALTER ROLE {account} SET role = {role}; COMMENT ON ROLE {account} IS {mark}"
             )
         };
@@ -145,26 +146,27 @@ impl Postgres {
         .await
     }
 
-    /// How a twin is told from accounts of others.
+    /// Returns the role comment that distinguishes a twin from other accounts.
     fn mark(&self, owner: &str) -> String {
         format!("takes turns with {owner}; {} changes its password", self.user)
     }
 
-    /// An account's comment; `None` if there is no such account.
+    /// Returns an account's comment, or `None` if there is no such account.
     async fn comment(&self, account: &str) -> Result<Option<Option<String>>, AccountError> {
-        let asked = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1";
-        let row = self.within(self.client.query_opt(asked, &[&account])).await?;
+        let query = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1";
+        let row = self.within(self.client.query_opt(query, &[&account])).await?;
         Ok(row.map(|row| row.get(0)))
     }
 
     async fn settings(&self, account: &str) -> Result<Settings, AccountError> {
-        // For each database in turn: the index begins with it, and thousands of leases have settings.
-        let asked = format!(
+        // The query goes through the databases in turn, because the index starts with the database and thousands of
+        // leases have settings.
+        let query = format!(
             "SELECT datname, unnest((SELECT setconfig FROM pg_db_role_setting WHERE setdatabase = d.oid AND setrole = to_regrole({}))) \
              FROM (SELECT oid, datname FROM pg_database UNION ALL SELECT 0, NULL) d",
             escape_literal(&escape_identifier(account))
         );
-        let rows = self.rows(&asked).await?;
+        let rows = self.rows(&query).await?;
         let setting = |row: &tokio_postgres::Row| {
             let (name, value) = row.get::<_, &str>(1).split_once('=')?;
             Some(((row.get(0), name.to_owned()), value.to_owned()))
@@ -172,11 +174,11 @@ impl Postgres {
         Ok(rows.iter().filter_map(setting).collect())
     }
 
-    /// Lets `twin` have as many sessions as `owner`.
+    /// Gives `twin` the connection limit of `owner`.
     pub(super) async fn copy_limit(&self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let asked = "SELECT owner.rolconnlimit, owner.rolconnlimit <> twin.rolconnlimit FROM pg_roles owner, pg_roles twin \
+        let query = "SELECT owner.rolconnlimit, owner.rolconnlimit <> twin.rolconnlimit FROM pg_roles owner, pg_roles twin \
                      WHERE owner.rolname = $1 AND twin.rolname = $2";
-        let row = self.within(self.client.query_opt(asked, &[&owner, &twin])).await?;
+        let row = self.within(self.client.query_opt(query, &[&owner, &twin])).await?;
         match row.filter(|row| row.get(1)) {
             Some(row) => {
                 let (twin, limit) = (escape_identifier(twin), row.get::<_, i32>(0));
@@ -186,58 +188,59 @@ impl Postgres {
         }
     }
 
-    /// The settings with which another account acts as `owner` does, such as its search path. In it, `"$user"` becomes the name of
-    /// the role that `owner` acts as: sessions of the other account may have another.
-    async fn wanted(&self, owner: &str, switches_role: bool) -> Result<Settings, AccountError> {
-        let mut wanted = self.settings(owner).await?;
+    /// Returns the settings with which another account behaves like `owner`, such as its search path. In the path,
+    /// `"$user"` is replaced by the role that `owner` acts as, because sessions of the other account may act as a
+    /// different role.
+    async fn desired_settings(&self, owner: &str, switches_role: bool) -> Result<Settings, AccountError> {
+        let mut desired_settings = self.settings(owner).await?;
         let (role, here) = ((None, "role".to_owned()), Some(self.address.name.clone()));
-        let acts_as = wanted.get(&role).map_or(owner, String::as_str).to_owned();
+        let acts_as = desired_settings.get(&role).map_or(owner, String::as_str).to_owned();
         if switches_role {
-            wanted.insert(role, acts_as.clone());
+            desired_settings.insert(role, acts_as.clone());
         }
         let is_here = |of: &Option<String>| of.is_none() || *of == here;
-        if !wanted.keys().any(|(of, name)| name == "search_path" && is_here(of)) {
-            wanted.insert((here, "search_path".to_owned()), self.search_path.clone());
+        if !desired_settings.keys().any(|(of, name)| name == "search_path" && is_here(of)) {
+            desired_settings.insert((here, "search_path".to_owned()), self.search_path.clone());
         }
-        for ((_, name), value) in &mut wanted {
+        for ((_, name), value) in &mut desired_settings {
             if name == "search_path" {
                 *value = value.replace("\"$user\"", &escape_identifier(&acts_as));
             }
         }
-        Ok(wanted)
+        Ok(desired_settings)
     }
 
-    /// The statements that give a new account the settings of `owner`.
+    /// Returns the statements that give a new account the settings of `owner`.
     pub(super) async fn settings_like(
         &self,
         owner: &str,
         account: &str,
         switches_role: bool,
     ) -> Result<String, AccountError> {
-        let wanted = self.wanted(owner, switches_role).await?;
-        Ok(Vec::from_iter(wanted.iter().map(|(setting, value)| set(account, setting, value))).join("; "))
+        let desired_settings = self.desired_settings(owner, switches_role).await?;
+        Ok(Vec::from_iter(desired_settings.iter().map(|(setting, value)| set_statement(account, setting, value))).join("; "))
     }
 
     /// Gives `twin` the settings of `owner`.
     pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let (wanted, of_twin) = (self.wanted(owner, true).await?, self.settings(twin).await?);
-        for setting in of_twin.keys().filter(|setting| !wanted.contains_key(setting)) {
-            let (alter, name) = alter(twin, setting);
-            self.run(&format!("{alter}RESET {name}")).await?;
+        let (desired_settings, of_twin) = (self.desired_settings(owner, true).await?, self.settings(twin).await?);
+        for setting in of_twin.keys().filter(|setting| !desired_settings.contains_key(setting)) {
+            let (alter_role, name) = alter_role(twin, setting);
+            self.run(&format!("{alter_role}RESET {name}")).await?;
         }
-        for (setting, value) in wanted
+        for (setting, value) in desired_settings
             .iter()
             .filter(|(setting, value)| of_twin.get(setting) != Some(value))
         {
             if !self
-                .unless(&SqlState::INSUFFICIENT_PRIVILEGE, &set(twin, setting, value))
+                .run_unless(&SqlState::INSUFFICIENT_PRIVILEGE, &set_statement(twin, setting, value))
                 .await?
             {
-                let (alter, name) = alter(twin, setting);
-                let told = format!("only a superuser can give {twin} the setting {name} of {owner}");
+                let (alter_role, name) = alter_role(twin, setting);
+                let message = format!("only a superuser can give {twin} the setting {name} of {owner}");
                 return Err(AccountError::new(
-                    told,
-                    format!("as a superuser: {alter}SET {name} = …"),
+                    message,
+                    format!("as a superuser: {alter_role}SET {name} = …"),
                 ));
             }
         }
@@ -245,23 +248,23 @@ impl Postgres {
     }
 }
 
-/// How a statement begins that changes a setting of an account, and the setting's name in it.
-fn alter(account: &str, (of, name): &Setting) -> (String, String) {
-    let place = match of {
+/// Returns the `ALTER ROLE` prefix of a statement that changes an account's setting, and the setting's quoted name.
+fn alter_role(account: &str, (database_name, name): &Setting) -> (String, String) {
+    let scope = match database_name {
         Some(database) => format!("IN DATABASE {} ", escape_identifier(database)),
         None => String::new(),
     };
     let name = name.split('.').map(escape_identifier).collect::<Vec<_>>().join(".");
-    (format!("ALTER ROLE {} {place}", escape_identifier(account)), name)
+    (format!("ALTER ROLE {} {scope}", escape_identifier(account)), name)
 }
 
-fn set(account: &str, setting: &Setting, value: &str) -> String {
-    let ((alter, name), value) = (alter(account, setting), escape_literal(value));
+fn set_statement(account: &str, setting: &Setting, value: &str) -> String {
+    let ((alter_role, name), value) = (alter_role(account, setting), escape_literal(value));
     match setting.1.as_str() {
-        // Lists of names, which only the server can quote.
+        // These are lists of names, which only the server can quote.
         list @ ("search_path" | "temp_tablespaces" | "local_preload_libraries" | "session_preload_libraries") => {
-            format!("SELECT pg_catalog.set_config('{list}', {value}, true); {alter}SET {name} FROM CURRENT")
+            format!("SELECT pg_catalog.set_config('{list}', {value}, true); {alter_role}SET {name} FROM CURRENT")
         }
-        _ => format!("{alter}SET {name} = {value}"),
+        _ => format!("{alter_role}SET {name} = {value}"),
     }
 }

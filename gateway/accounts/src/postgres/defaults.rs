@@ -1,4 +1,4 @@
-//! What makes the objects that a lease creates look as if its role's account had created them.
+//! Makes the objects that a lease creates look as if its role's account had created them.
 
 use std::collections::BTreeSet;
 

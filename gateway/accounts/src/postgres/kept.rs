@@ -1,4 +1,5 @@
-//! How a server keeps passwords: programs whose client knows only the older form must still get in with a new one.
+//! Chooses the hash format of a new password. Programs whose client supports only MD5 must still be able to log in
+//! after a rotation.
 
 use std::io;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ use super::Postgres;
 use crate::AccountError;
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::WITHIN;
+use crate::server::SERVER_TIMEOUT;
 
-/// What a server asks for when somebody logs in.
-const MD5: u32 = 5;
-const SASL: u32 = 10;
+/// The codes of the authentication methods that a server requests at login.
+const AUTH_MD5: u32 = 5;
+const AUTH_SASL: u32 = 10;
 
 impl Postgres {
-    /// Runs a statement that gives an account a password, in the form in which the server keeps that of `like`. So the server
-    /// never sees the password, and neither do its logs, unless it takes no other form.
+    /// Runs a statement that sets an account's password, hashed in the same format as the password of `like`. The
+    /// server and its logs thus never see the password, unless the server accepts only plaintext.
     pub(super) async fn with_password(
         &mut self,
         (account, password): (&str, &Password),
@@ -32,34 +33,34 @@ impl Postgres {
         statement: impl Fn(&str) -> String,
     ) -> Result<(), AccountError> {
         let text = password.expose();
-        let is_md5 = match self.keeps_md5.get(like) {
+        let is_md5 = match self.uses_md5.get(like) {
             Some(known) => *known,
-            None => self.keeps_md5(like).await?,
+            None => self.uses_md5(like).await?,
         };
-        self.keeps_md5.insert(like.to_owned(), is_md5);
+        self.uses_md5.insert(like.to_owned(), is_md5);
         let hash = match is_md5 {
             true => md5(text.as_bytes(), account),
             false => scram_sha_256(text.as_bytes()),
         };
-        let wants_plain = |trouble: &AccountError| {
-            let mut why = trouble.because.iter().map(|why| why.to_lowercase());
-            why.any(|why| why.contains("plaintext") || why.contains("plain text"))
+        let wants_plain = |error: &AccountError| {
+            let mut reason = error.because.iter().map(|reason| reason.to_lowercase());
+            reason.any(|reason| reason.contains("plaintext") || reason.contains("plain text"))
         };
         match self.run(&statement(&escape_literal(&hash))).await {
-            // Neon, and servers with a check of passwords such as credcheck.
-            Err(trouble) if self.address.tls && wants_plain(&trouble) => {
+            // This happens on Neon, and on servers with a password check such as credcheck.
+            Err(error) if self.address.tls && wants_plain(&error) => {
                 self.run(&statement(&escape_literal(text))).await
             }
-            done => done,
+            result => result,
         }
     }
 
-    async fn keeps_md5(&self, account: &str) -> Result<bool, AccountError> {
-        // Only superusers may read that, but the server's question shows it.
-        match timeout(WITHIN, asked_for(&self.address, account)).await {
-            Ok(Ok(MD5)) => return Ok(true),
-            Ok(Ok(SASL)) => return Ok(false),
-            // It may not log in from here, or without a password.
+    async fn uses_md5(&self, account: &str) -> Result<bool, AccountError> {
+        // Only superusers may read the hash, but the server's authentication request reveals its format.
+        match timeout(SERVER_TIMEOUT, probe_auth_method(&self.address, account)).await {
+            Ok(Ok(AUTH_MD5)) => return Ok(true),
+            Ok(Ok(AUTH_SASL)) => return Ok(false),
+            // The account may not log in from here, or logs in without a password.
             _ => {}
         }
         let setting = "SELECT current_setting('password_encryption') = 'md5'";
@@ -67,11 +68,11 @@ impl Postgres {
     }
 }
 
-/// Begins to log in, and returns what the server asks for.
-async fn asked_for(address: &Address, account: &str) -> io::Result<u32> {
+/// Starts a login, and returns the code of the authentication method that the server requests.
+async fn probe_auth_method(address: &Address, account: &str) -> io::Result<u32> {
     let mut stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
     if !address.tls {
-        return question(stream, address, account).await;
+        return read_auth_request(stream, address, account).await;
     }
     let mut message = BytesMut::new();
     frontend::ssl_request(&mut message);
@@ -81,10 +82,10 @@ async fn asked_for(address: &Address, account: &str) -> io::Result<u32> {
     }
     let tls = TlsConnector::from(Arc::new(symbolon_http::tls().map_err(io::Error::other)?));
     let host = address.host.clone().try_into().map_err(io::Error::other)?;
-    question(tls.connect(host, stream).await?, address, account).await
+    read_auth_request(tls.connect(host, stream).await?, address, account).await
 }
 
-async fn question(
+async fn read_auth_request(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     address: &Address,
     account: &str,
@@ -92,7 +93,7 @@ async fn question(
     let mut message = BytesMut::new();
     frontend::startup_message([("user", account), ("database", &address.name)], &mut message)?;
     stream.write_all(&message).await?;
-    // Its kind, its length, and what is asked for.
+    // The message holds its type, its length and the authentication method.
     if stream.read_u8().await? != b'R' {
         return Err(io::Error::other("the server asks nothing"));
     }

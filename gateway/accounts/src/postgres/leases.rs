@@ -1,4 +1,4 @@
-//! Leases on PostgreSQL: the end is `VALID UNTIL`, the other marks are the role's comment.
+//! Leases on PostgreSQL. The expiry time is the role's `VALID UNTIL`, and the other metadata is the role's comment.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::Postgres;
 use crate::AccountError;
 use crate::address::Address;
-use crate::lease::{Account, Id, Leases, Marks, New, no_account};
+use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
 
 #[async_trait]
 impl Leases for Postgres {
@@ -35,20 +35,20 @@ impl Leases for Postgres {
     }
 
     async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
-        let asked = format!(
+        let query = format!(
             "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles WHERE rolname = {}",
             escape_literal(like)
         );
         let row = self
-            .rows(&asked)
+            .rows(&query)
             .await?
             .pop()
             .ok_or_else(|| no_account(&self.address, like))?;
         let quoted = escape_identifier(like);
         if !row.get::<_, bool>(0) && !self.join(like).await? {
-            let told = format!("{} may not pass on the rights of {like}", self.user);
+            let message = format!("{} may not pass on the rights of {like}", self.user);
             return Err(AccountError::new(
-                told,
+                message,
                 format!("as an admin: GRANT {quoted} TO {} WITH ADMIN OPTION", self.user),
             ));
         }
@@ -62,18 +62,18 @@ impl Leases for Postgres {
     }
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError> {
-        let which = match id {
+        let condition = match id {
             Some(id) => format!("rolname = {}", escape_literal(&id.account(&self.user))),
             None => format!("starts_with(rolname, {})", escape_literal(&self.user)),
         };
-        // One row at least, for the clock.
-        let asked = format!(
+        // The query returns at least one row, for the server's time.
+        let query = format!(
             "SELECT floor(extract(epoch FROM now()))::int8, rolname, rolcanlogin, shobj_description(r.oid, 'pg_authid'), \
              CASE WHEN isfinite(rolvaliduntil) THEN extract(epoch FROM rolvaliduntil)::int8 END, sessions \
-             FROM (SELECT) clock LEFT JOIN pg_roles r ON {which} \
+             FROM (SELECT) clock LEFT JOIN pg_roles r ON {condition} \
              LEFT JOIN (SELECT usesysid, count(*) sessions FROM pg_stat_get_activity(NULL) GROUP BY 1) s ON usesysid = r.oid"
         );
-        let rows = self.rows(&asked).await?;
+        let rows = self.rows(&query).await?;
         let number = |row: &Row, column| u64::try_from(row.get::<usize, Option<i64>>(column)?).ok();
         let now_s = rows.first().and_then(|row| number(row, 0)).unwrap_or_default();
         let account = |row: &Row| {
@@ -83,9 +83,9 @@ impl Leases for Postgres {
                 name,
                 sessions: number(row, 5).unwrap_or_default() as usize,
                 is_open: row.get(2),
-                marks: Marks {
+                marks: LeaseMetadata {
                     end: number(row, 4),
-                    ..Marks::of_json(row.get::<_, Option<&str>>(3).unwrap_or_default())
+                    ..LeaseMetadata::from_json(row.get::<_, Option<&str>>(3).unwrap_or_default())
                 },
                 now_s,
             })
@@ -95,26 +95,27 @@ impl Leases for Postgres {
 
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
         let name = new.id.account(&self.user);
-        let marks = Marks {
+        let marks = LeaseMetadata {
             holder: Some(new.holder.word()),
             like: Some(new.like.to_owned()),
-            ..Marks::default()
+            ..LeaseMetadata::default()
         };
-        let asked = format!(
+        let query = format!(
             "SELECT rolconnlimit FROM pg_roles WHERE rolname = {}",
             escape_literal(new.like)
         );
-        let limit = self.rows(&asked).await?.pop();
+        let limit = self.rows(&query).await?.pop();
         let limit: i32 = limit.ok_or_else(|| no_account(&self.address, new.like))?.get(0);
         let switches_role = self.switches_role(new.like, new.options.set_role).await?;
         let settings = self.settings_like(new.like, &name, switches_role).await?;
         let default_privileges = self.default_privileges_like(new.like, &name).await?;
-        let (account, like, end) = (escape_identifier(&name), escape_identifier(new.like), moment(end_s));
+        let (account, like, end) = (escape_identifier(&name), escape_identifier(new.like), timestamp_literal(end_s));
         let marks = escape_literal(&marks.json());
-        // Sent together, they are one transaction. It grants nothing on tables, whose lists of rights have a limit.
-        let statements = |kept: &str| {
+        // Sent together, the statements are one transaction. They grant nothing on tables, whose ACLs have a size
+        // limit.
+        let statements = |hash: &str| {
             format!(
-                "CREATE ROLE {account} LOGIN PASSWORD {kept} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {like}; \
+                "CREATE ROLE {account} LOGIN PASSWORD {hash} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {like}; \
                  COMMENT ON ROLE {account} IS {marks}; {default_privileges}; {settings}"
             )
         };
@@ -127,12 +128,12 @@ impl Leases for Postgres {
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError> {
         let name = escape_identifier(&account.name);
-        self.run(&format!("ALTER ROLE {name} VALID UNTIL {}", moment(end_s)))
+        self.run(&format!("ALTER ROLE {name} VALID UNTIL {}", timestamp_literal(end_s)))
             .await
     }
 
     async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
-        let marks = Marks {
+        let marks = LeaseMetadata {
             end: None,
             shut: Some(at_s),
             ..account.marks.clone()
@@ -140,16 +141,17 @@ impl Leases for Postgres {
         let (name, marks, end) = (
             escape_identifier(&account.name),
             escape_literal(&marks.json()),
-            moment(at_s),
+            timestamp_literal(at_s),
         );
-        // Without a password and past its end, poolers that ask the server refuse it too.
+        // Without a password and past its expiry, the account is also rejected by poolers that query the server.
         self.run(&format!(
             "ALTER ROLE {name} NOLOGIN PASSWORD NULL VALID UNTIL {end}; COMMENT ON ROLE {name} IS {marks}"
         ))
         .await
     }
 
-    /// Only when needed: each membership slows all later statements of the managing account.
+    /// Joins the account. This is done only when needed, because each membership slows all later statements of the
+    /// managing account.
     async fn take_over(&mut self, account: &Account) -> Result<(), AccountError> {
         self.run(&format!("GRANT {} TO CURRENT_USER", escape_identifier(&account.name)))
             .await
@@ -162,20 +164,20 @@ impl Leases for Postgres {
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError> {
         let name = escape_identifier(&account.name);
         let drop = format!("DROP ROLE IF EXISTS {name}");
-        if self.unless(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST, &drop).await? {
+        if self.run_unless(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST, &drop).await? {
             return Ok(());
         }
-        let done = async {
+        let cleanup = async {
             self.hand_over(account).await?;
             self.run(&drop).await
         };
-        let Err(trouble) = done.await else { return Ok(()) };
-        // Such a transaction outlives its session, and keeps its locks.
-        let asked = format!(
+        let Err(error) = cleanup.await else { return Ok(()) };
+        // A prepared transaction outlives its session, and keeps its locks.
+        let query = format!(
             "SELECT gid, database FROM pg_prepared_xacts WHERE owner = {}",
             escape_literal(&account.name)
         );
-        let next = match self.rows(&asked).await?.first() {
+        let next = match self.rows(&query).await?.first() {
             Some(row) => format!(
                 "as a superuser, in {}: ROLLBACK PREPARED {}",
                 row.get::<_, &str>(1),
@@ -186,30 +188,31 @@ impl Leases for Postgres {
                 account.name
             ),
         };
-        Err(AccountError { next, ..trouble })
+        Err(AccountError { next, ..error })
     }
 
     async fn hand_over(&mut self, account: &Account) -> Result<(), AccountError> {
-        let asked = format!(
+        let query = format!(
             "SELECT FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = to_regrole({}) LIMIT 1",
             escape_literal(&escape_identifier(&account.name))
         );
         if let Some(like) = &account.marks.like
-            && !self.rows(&asked).await?.is_empty()
+            && !self.rows(&query).await?.is_empty()
         {
             self.take_over(account).await?;
-            self.bequeath(&account.name, like).await?;
+            self.reassign_owned(&account.name, like).await?;
         }
         Ok(())
     }
 }
 
 impl Postgres {
-    /// Gives all that an account owns to another one, and takes its rights, in each database where it has any.
-    async fn bequeath(&self, account: &str, heir: &str) -> Result<(), AccountError> {
-        let (name, heir) = (escape_identifier(account), escape_identifier(heir));
-        // One transaction: nothing is dropped that was not given away.
-        let statements = format!("REASSIGN OWNED BY {name} TO {heir}; DROP OWNED BY {name}");
+    /// Reassigns everything that an account owns to another account, and revokes its privileges, in each database where
+    /// it has any.
+    async fn reassign_owned(&self, account: &str, new_owner: &str) -> Result<(), AccountError> {
+        let (name, new_owner) = (escape_identifier(account), escape_identifier(new_owner));
+        // This is one transaction, so nothing is dropped that was not reassigned.
+        let statements = format!("REASSIGN OWNED BY {name} TO {new_owner}; DROP OWNED BY {name}");
         let elsewhere = format!(
             "SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database ON pg_database.oid = dbid \
              WHERE refclassid = 'pg_authid'::regclass AND refobjid = {}::regrole AND datname <> current_database()",
@@ -220,7 +223,7 @@ impl Postgres {
                 name: row.get(0),
                 ..self.address.clone()
             };
-            let mut other = Self::for_work(&address, &self.user, &self.password).await?;
+            let mut other = Self::log_in_hardened(&address, &self.user, &self.password).await?;
             other.prepare().await?;
             other.run(&statements).await?;
         }
@@ -228,8 +231,8 @@ impl Postgres {
     }
 }
 
-/// Seconds since 1970, as `VALID UNTIL` takes them.
-fn moment(seconds: u64) -> String {
+/// Formats seconds since 1970 as a literal for `VALID UNTIL`.
+fn timestamp_literal(seconds: u64) -> String {
     format!(
         "'{}'",
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds))

@@ -28,7 +28,8 @@ impl Postgres {
         Ok(rows.iter().any(|row| row.get::<_, i32>(0) >= ADMIN_OPTION_NEEDED))
     }
 
-    /// As an admin: makes sure that `manager` can join ordinary logins later, and returns those that it can join.
+    /// Makes sure that `manager` can join ordinary logins later, and returns the logins that it can join. Runs as an
+    /// admin.
     pub(super) async fn offer_logins(
         &mut self,
         manager: &str,
@@ -55,14 +56,15 @@ impl Postgres {
                 escape_identifier(&grantor)
             );
             // If this admin may not grant it, somebody else manages this account.
-            if !needs_grantor || self.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? || is_joined {
+            if !needs_grantor || self.run_unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? || is_joined {
                 accounts.push(account);
             }
         }
         Ok(accounts)
     }
 
-    /// As the managing account: joins an ordinary login with the admin option. Returns false if only an admin can grant that.
+    /// Joins an ordinary login with the admin option. Returns false if only an admin can grant that. Runs as the
+    /// managing account.
     pub(super) async fn join(&self, account: &str) -> Result<bool, AccountError> {
         let query = format!(
             "SELECT FROM pg_roles WHERE rolname = {} AND {ORDINARY_LOGIN}",
@@ -73,10 +75,10 @@ impl Postgres {
         }
         let grantor = match self.needs_grantor().await? {
             true => {
-                match Self::for_work(&self.address, &format!("{GRANTOR_PREFIX}{}", self.user), &self.password).await {
+                match Self::log_in_hardened(&self.address, &format!("{GRANTOR_PREFIX}{}", self.user), &self.password).await {
                     Ok(session) => Some(session),
-                    Err(trouble) if trouble.is_of_absence() => return Err(trouble),
-                    // An earlier build has made none, or the server does not let it in.
+                    Err(error) if error.is_of_absence() => return Err(error),
+                    // An earlier build created no grantor, or the server does not let it in.
                     Err(_) => return Ok(false),
                 }
             }
@@ -85,21 +87,22 @@ impl Postgres {
         let session = grantor.as_ref().unwrap_or(self);
         let (role, manager) = (escape_identifier(account), escape_identifier(&self.user));
         let grant = format!("GRANT {role} TO {manager} WITH ADMIN OPTION");
-        if !session.unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
+        if !session.run_unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
             return Ok(false);
         }
 
-        let Err(trouble) = Self::log_in(&self.address, &self.user, &self.password).await else {
+        let Err(login_error) = Self::log_in(&self.address, &self.user, &self.password).await else {
             return Ok(true);
         };
         session.run(&format!("REVOKE {role} FROM {manager}")).await?;
-        Err(trouble.because(format!(
+        Err(login_error.because(format!(
             "this happens once {} is a member of {account}, so it has left again",
             self.user
         )))
     }
 
-    /// As an admin: takes `manager` out of the logins that it neither rotates nor lends, and returns their names.
+    /// Removes `manager` from the logins that it neither rotates nor uses for leases, and returns their names. Runs as
+    /// an admin.
     pub(super) async fn leave_unused_logins(
         &self,
         manager: &str,
@@ -129,11 +132,11 @@ impl Postgres {
                 revoke += &format!(" GRANTED BY {}", escape_identifier(row.get(1)));
             }
             // Another admin has granted it, or the last leases of a removed role still depend on it.
-            let stays = [
+            let tolerated = [
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
             ];
-            if self.unless_any(&stays, &revoke).await? {
+            if self.run_unless_any(&tolerated, &revoke).await? {
                 left.push(account);
             }
         }

@@ -1,4 +1,4 @@
-//! PostgreSQL 14 and later. One account, which is no superuser, changes the others.
+//! Support for PostgreSQL 14 and later. One managing account, which is not a superuser, changes the other accounts.
 
 mod accounts;
 mod defaults;
@@ -23,13 +23,13 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCKED_FOR, LOOK_EVERY, Server, WITHIN, late, lines, locked};
-use crate::{AccountError, Fault};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, SERVER_TIMEOUT, timeout_error, lines, locked};
+use crate::{AccountError, ErrorCategory};
 
-/// The oldest version that ends idle sessions, on which [`Postgres::lock`] depends.
-const OLDEST: i32 = 140_000;
+/// The oldest supported version. It is the first that closes idle sessions, on which [`Postgres::lock`] depends.
+const OLDEST_VERSION: i32 = 140_000;
 
-/// A session on a server.
+/// A session on a PostgreSQL server.
 pub(crate) struct Postgres {
     client: Client,
     address: Address,
@@ -37,8 +37,8 @@ pub(crate) struct Postgres {
     password: Password,
     /// The search path of accounts that have none of their own.
     search_path: String,
-    /// By account: whether the server keeps its password as md5.
-    keeps_md5: BTreeMap<String, bool>,
+    /// A cache of whether the server stores each account's password as MD5.
+    uses_md5: BTreeMap<String, bool>,
 }
 
 impl Postgres {
@@ -53,7 +53,7 @@ impl Postgres {
             match address.tls {
                 true => {
                     config.ssl_mode(SslMode::Require);
-                    let tls = symbolon_http::tls().map_err(|why| AccountError::new(why, "see the message"))?;
+                    let tls = symbolon_http::tls().map_err(|reason| AccountError::new(reason, "see the message"))?;
                     Ok(open(&config, MakeRustlsConnect::new(tls)).await)
                 }
                 false => {
@@ -62,41 +62,42 @@ impl Postgres {
                 }
             }
         };
-        let opened = timeout(WITHIN, connecting).await.map_err(|_| late(address))??;
+        let opened = timeout(SERVER_TIMEOUT, connecting).await.map_err(|_| timeout_error(address))??;
         let opened = opened.map_err(|error| {
-            // Before that, the server has checked the password.
-            let has_proved = error.as_db_error().is_some_and(|answer| {
-                let code = answer.code();
+            // The server reports these errors only after it has checked the password.
+            let password_accepted = error.as_db_error().is_some_and(|db_error| {
+                let code = db_error.code();
                 *code == SqlState::INSUFFICIENT_PRIVILEGE
-                    || *code == SqlState::TOO_MANY_CONNECTIONS && answer.routine() != Some("InitProcess")
+                    || *code == SqlState::TOO_MANY_CONNECTIONS && db_error.routine() != Some("InitProcess")
             });
-            match (failed(address, user, &error), has_proved) {
-                (trouble, true) => AccountError {
-                    fault: Fault::Session,
+            match (to_account_error(address, user, &error), password_accepted) {
+                (converted, true) => AccountError {
+                    fault: ErrorCategory::Session,
                     message: format!("{address} accepts the password of {user}, but opens no session"),
                     next: match error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) {
                         true => "give it more sessions: ALTER ROLE … CONNECTION LIMIT",
                         false => "GRANT CONNECT ON DATABASE … to it, or to the account whose rights it has",
                     }
                     .to_owned(),
-                    ..trouble
+                    ..converted
                 },
-                (trouble, false) => trouble,
+                (converted, false) => converted,
             }
         });
         Ok(Self {
             client: opened?,
             search_path: String::new(),
-            keeps_md5: BTreeMap::new(),
+            uses_md5: BTreeMap::new(),
             address: address.clone(),
             user: user.to_owned(),
             password: Password::new(password.expose()),
         })
     }
 
-    /// As [`Self::log_in`], for a session that runs statements. The owner of a database chooses the settings of its sessions, and a
-    /// lease may have the owner's rights: with its own tables and functions first in the search path, it would act as this user.
-    pub(crate) async fn for_work(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
+    /// Logs in like [`Self::log_in`], and pins the search path so that the session can safely run statements. The owner
+    /// of a database chooses the settings of its sessions, and a lease may have the owner's privileges. With its own
+    /// tables and functions first in the search path, it could act as this user.
+    pub(crate) async fn log_in_hardened(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
         let mut session = Self::log_in(address, user, password).await?;
         let usual = session.rows("SHOW search_path").await?.pop();
         session.search_path = usual.map(|row| row.get(0)).unwrap_or_default();
@@ -104,7 +105,7 @@ impl Postgres {
         Ok(session)
     }
 
-    /// In one round trip.
+    /// Runs a query in one round trip, and returns its rows.
     async fn rows(&self, query: &str) -> Result<Vec<Row>, AccountError> {
         self.within(self.client.query_typed(query, &[])).await
     }
@@ -119,28 +120,28 @@ impl Postgres {
 
     async fn within<T>(
         &self,
-        doing: impl Future<Output = Result<T, tokio_postgres::Error>>,
+        future: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, AccountError> {
-        let done = timeout(WITHIN, doing).await.map_err(|_| late(&self.address))?;
-        done.map_err(|error| failed(&self.address, &self.user, &error))
+        let result = timeout(SERVER_TIMEOUT, future).await.map_err(|_| timeout_error(&self.address))?;
+        result.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
     async fn run(&self, statements: &str) -> Result<(), AccountError> {
         self.within(self.client.batch_execute(statements)).await
     }
 
-    /// As [`Self::run`]; false if the server refuses for this reason.
-    async fn unless(&self, reason: &SqlState, statements: &str) -> Result<bool, AccountError> {
-        self.unless_any(std::slice::from_ref(reason), statements).await
+    /// Runs statements like [`Self::run`], but returns false if the server rejects them with this SQLSTATE.
+    async fn run_unless(&self, reason: &SqlState, statements: &str) -> Result<bool, AccountError> {
+        self.run_unless_any(std::slice::from_ref(reason), statements).await
     }
 
-    async fn unless_any(&self, reasons: &[SqlState], statements: &str) -> Result<bool, AccountError> {
-        match timeout(WITHIN, self.client.batch_execute(statements)).await {
+    async fn run_unless_any(&self, reasons: &[SqlState], statements: &str) -> Result<bool, AccountError> {
+        match timeout(SERVER_TIMEOUT, self.client.batch_execute(statements)).await {
             Ok(Err(error)) if error.code().is_some_and(|code| reasons.contains(code)) => Ok(false),
-            Ok(done) => done
+            Ok(result) => result
                 .map(|()| true)
-                .map_err(|error| failed(&self.address, &self.user, &error)),
-            Err(_) => Err(late(&self.address)),
+                .map_err(|error| to_account_error(&self.address, &self.user, &error)),
+            Err(_) => Err(timeout_error(&self.address)),
         }
     }
 }
@@ -148,33 +149,33 @@ impl Postgres {
 #[async_trait]
 impl Server for Postgres {
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
-        // A table that somebody uses is not worth waiting for: others would queue behind us.
+        // A table that is in use is not worth waiting for, because others would queue behind us.
         self.run("SET idle_session_timeout = '60s'; SET lock_timeout = '2s'")
             .await?;
         let hash = sha256(format!("symbolon rotation {owner}").as_bytes());
         let key = i64::from_be_bytes(*hash.first_chunk().unwrap_or(&[0; 8]));
-        let until = Instant::now() + LOCKED_FOR;
+        let until = Instant::now() + LOCK_TIMEOUT;
         loop {
-            let asked = "SELECT pg_try_advisory_lock($1)";
-            if self.within(self.client.query_one(asked, &[&key])).await?.get(0) {
+            let query = "SELECT pg_try_advisory_lock($1)";
+            if self.within(self.client.query_one(query, &[&key])).await?.get(0) {
                 return Ok(());
             }
             if Instant::now() >= until {
                 return Err(locked(owner));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         let alter = format!("ALTER ROLE {}", escape_identifier(account));
-        self.with_password((account, password), account, |kept| format!("{alter} PASSWORD {kept}"))
+        self.with_password((account, password), account, |hash| format!("{alter} PASSWORD {hash}"))
             .await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
-        let asked = "SELECT coalesce(application_name, ''), coalesce(host(client_addr), '') FROM pg_stat_activity WHERE usename = $1";
-        let rows = self.within(self.client.query(asked, &[&account])).await?;
+        let query = "SELECT coalesce(application_name, ''), coalesce(host(client_addr), '') FROM pg_stat_activity WHERE usename = $1";
+        let rows = self.within(self.client.query(query, &[&account])).await?;
         Ok(lines(rows.iter().map(|row| (row.get(0), row.get(1)))))
     }
 
@@ -193,31 +194,31 @@ impl Server for Postgres {
                 name: row.get(0),
                 ..self.address.clone()
             };
-            // We may not get in there; the owner's rights are then as they were before.
-            if let Ok(other) = Self::for_work(&address, &self.user, &self.password).await {
+            // We may be unable to log in there. The owner's privileges then stay as they were.
+            if let Ok(other) = Self::log_in_hardened(&address, &self.user, &self.password).await {
                 other.run("SET lock_timeout = '2s'").await?;
-                other.unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await?;
+                other.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await?;
             }
         }
         // A table is in use: the next run tries again.
-        self.unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await.map(drop)
+        self.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await.map(drop)
     }
 
     async fn ends_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {
-        let asked = "SELECT coalesce(rolvaliduntil < now() + make_interval(secs => $2), false) FROM pg_roles WHERE rolname = $1";
+        let query = "SELECT coalesce(rolvaliduntil < now() + make_interval(secs => $2), false) FROM pg_roles WHERE rolname = $1";
         let row = self
-            .within(self.client.query_opt(asked, &[&account, &time.as_secs_f64()]))
+            .within(self.client.query_opt(query, &[&account, &time.as_secs_f64()]))
             .await?;
         Ok(row.is_some_and(|row| row.get(0)))
     }
 
     async fn lives(&mut self, account: &str, other: &str, time: Duration) -> Result<(), AccountError> {
-        let asked = "SELECT to_char(greatest(now() + make_interval(secs => $3), max(rolvaliduntil) FILTER (WHERE isfinite(rolvaliduntil))) \
+        let query = "SELECT to_char(greatest(now() + make_interval(secs => $3), max(rolvaliduntil) FILTER (WHERE isfinite(rolvaliduntil))) \
                      AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS\"+00\"') \
                      FROM pg_roles WHERE rolname IN ($1, $2) HAVING bool_or(isfinite(rolvaliduntil))";
         let seconds = time.as_secs_f64();
         let found = self
-            .within(self.client.query_opt(asked, &[&account, &other, &seconds]))
+            .within(self.client.query_opt(query, &[&account, &other, &seconds]))
             .await?;
         let Some(row) = found else {
             return Ok(());
@@ -242,30 +243,30 @@ where
     T::Stream: Send + 'static,
 {
     let (client, connection) = config.connect(tls).await?;
-    // If it breaks, the next statement fails.
+    // If the connection breaks, the next statement fails.
     tokio::spawn(connection);
     Ok(client)
 }
 
-fn failed(address: &Address, user: &str, error: &tokio_postgres::Error) -> AccountError {
+fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error) -> AccountError {
     let place = format!("{}:{}", address.host, address.port);
-    let Some(answer) = error.as_db_error() else {
-        let why = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-        let next = match why.as_str() {
-            why if why.contains("does not support TLS") => {
+    let Some(db_error) = error.as_db_error() else {
+        let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+        let next = match reason.as_str() {
+            reason if reason.contains("does not support TLS") => {
                 "switch on `ssl` in postgresql.conf; if the network protects the connection, add ?sslmode=disable to the address"
             }
-            why if why.contains("certificate") => return AccountError::distrusted(address, why),
+            reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
             _ => "check host and port, and whether the server listens there",
         };
-        return AccountError::away(address, why, next);
+        return AccountError::away(address, reason, next);
     };
-    let (told, next) = match answer.code() {
+    let (message, next) = match db_error.code() {
         code if *code == SqlState::INVALID_PASSWORD => return AccountError::refused_login(address, user),
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
-            && answer.routine() == Some("InitializeSessionUserId") =>
+            && db_error.routine() == Some("InitializeSessionUserId") =>
         {
-            return AccountError::locked(address, user, &format!("ALTER ROLE {user} LOGIN")).because(answer.message());
+            return AccountError::locked(address, user, &format!("ALTER ROLE {user} LOGIN")).because(db_error.message());
         }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
             format!("{place} does not let {user} in"),
@@ -275,7 +276,7 @@ fn failed(address: &Address, user: &str, error: &tokio_postgres::Error) -> Accou
             format!("{place} has no database {}", address.name),
             "check the end of the address: postgres://ADMIN@HOST/DATABASE".to_owned(),
         ),
-        code if *code == SqlState::INSUFFICIENT_PRIVILEGE && answer.file() == Some("guc.c") => (
+        code if *code == SqlState::INSUFFICIENT_PRIVILEGE && db_error.file() == Some("guc.c") => (
             format!("{user} may not copy a setting of that account on {place}"),
             format!("as a superuser: GRANT SET ON PARAMETER … TO {user}"),
         ),
@@ -289,9 +290,9 @@ fn failed(address: &Address, user: &str, error: &tokio_postgres::Error) -> Accou
         ),
         _ => (format!("{place} refuses"), "see the reason".to_owned()),
     };
-    let detail = answer.detail().and_then(|detail| detail.lines().next());
+    let detail = db_error.detail().and_then(|detail| detail.lines().next());
     detail.into_iter().fold(
-        AccountError::new(told, next).because(answer.message()),
+        AccountError::new(message, next).because(db_error.message()),
         AccountError::because,
     )
 }

@@ -1,28 +1,28 @@
-//! Leases on Redis and Valkey. The holder is a selector that allows nothing. The times have the form of hashes of passwords,
-//! which nobody can find: the server refuses a whole command that removes a hash which is not there. So a late command changes
-//! nothing once an account is shut out.
+//! Leases on Redis and Valkey. The holder is stored as a selector that allows nothing. Times are stored as *marks*,
+//! which look like password hashes but match no password that anybody can find. The server rejects a whole command that
+//! removes a missing hash, so a late command changes nothing once an account is locked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use redis::cmd;
 
-use super::{Redis, hashed};
+use super::{Redis, password_rule};
 use crate::AccountError;
-use crate::lease::{Account, Id, Leases, Marks, New, no_account};
+use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
 
-/// The first digits of the marks for the end of the term, and for the moment of shutting out.
-const END: char = 'e';
-const SHUT: char = 'f';
-/// With these commands a lease could keep itself alive.
-const NO_ADMIN: &str = "-@admin";
+/// The first digits of the marks for the expiry time, and for the time at which the account was locked.
+const EXPIRY_MARK: char = 'e';
+const LOCKED_MARK: char = 'f';
+/// The rule that denies the admin commands, with which a lease could keep itself alive.
+const DENY_ADMIN_COMMANDS: &str = "-@admin";
 
-/// The rule that adds a mark (`#`), or removes it (`!`).
-fn mark(how: char, kind: char, at_s: u64) -> String {
-    format!("{how}{kind}{at_s:063}")
+/// Returns the rule that adds a mark (`#`) or removes it (`!`).
+fn mark(operator: char, kind: char, at_s: u64) -> String {
+    format!("{operator}{kind}{at_s:063}")
 }
 
-fn times(rules: &[String], kind: char) -> impl Iterator<Item = u64> {
+fn marked_times(rules: &[String], kind: char) -> impl Iterator<Item = u64> {
     rules
         .iter()
         .filter_map(move |rule| rule.strip_prefix('#')?.strip_prefix(kind)?.parse().ok())
@@ -34,7 +34,7 @@ impl Leases for Redis {
         Ok(())
     }
 
-    /// A lease gets a copy of the account's rules, without the commands of admins.
+    /// Returns false, because a lease gets a copy of the account's rules without the admin commands.
     async fn has_admin_rights(&mut self, _: &str) -> Result<bool, AccountError> {
         Ok(false)
     }
@@ -50,14 +50,14 @@ impl Leases for Redis {
             .await?
             .get("server_time_usec")
             .and_then(|time| time.parse::<u64>().ok());
-        let silent = || {
+        let no_time = || {
             AccountError::new(
                 format!("{} does not tell its time", self.address),
                 "leases need Redis 7 or later, or Valkey",
             )
         };
-        let now_s = now_us.ok_or_else(silent)? / 1_000_000;
-        let accounts = self.leased(id).await?;
+        let now_s = now_us.ok_or_else(no_time)? / 1_000_000;
+        let accounts = self.lease_rules(id).await?;
         let mut sessions = BTreeMap::<String, usize>::new();
         for user in self
             .clients()
@@ -75,12 +75,12 @@ impl Leases for Redis {
                 sessions: sessions.get(&name).copied().unwrap_or_default(),
                 name,
                 is_open: rules.iter().any(|rule| rule == "on"),
-                marks: Marks {
-                    // If two have asked for one name at once, it is nobody's.
+                marks: LeaseMetadata {
+                    // If two holders have requested the same name concurrently, it belongs to neither.
                     holder: holders.first().filter(|_| holders.len() == 1).map(ToString::to_string),
                     like: None,
-                    end: times(&rules, END).max(),
-                    shut: times(&rules, SHUT).min(),
+                    end: marked_times(&rules, EXPIRY_MARK).max(),
+                    shut: marked_times(&rules, LOCKED_MARK).min(),
                 },
                 now_s,
             })
@@ -88,31 +88,31 @@ impl Leases for Redis {
         Ok((now_s, accounts.into_iter().filter_map(account).collect()))
     }
 
-    /// A new account is switched off, and has neither password nor rights.
+    /// Creates the account disabled, without a password or permissions.
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
-        self.rights_of(new.like).await?;
-        let rules = [mark('#', END, end_s), self.holder(new)];
+        self.permissions_of(new.like).await?;
+        let rules = [mark('#', EXPIRY_MARK, end_s), self.holder(new)];
         self.ask(cmd("ACL").arg("SETUSER").arg(new.id.account(&self.user)).arg(&rules))
             .await
     }
 
     async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<AccountError>, AccountError> {
         let end_s = account.marks.end.unwrap_or_default();
-        let mut rules = vec![mark('!', END, end_s), "reset".to_owned(), "on".to_owned()];
-        rules.extend([mark('#', END, end_s), hashed(new.password), self.holder(new)]);
-        rules.extend(self.rights_of(new.like).await?);
-        self.change(account, &rules).await?;
+        let mut rules = vec![mark('!', EXPIRY_MARK, end_s), "reset".to_owned(), "on".to_owned()];
+        rules.extend([mark('#', EXPIRY_MARK, end_s), password_rule(new.password), self.holder(new)]);
+        rules.extend(self.permissions_of(new.like).await?);
+        self.apply_rules(account, &rules).await?;
         Ok(Vec::new())
     }
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError> {
-        let old = mark('!', END, account.marks.end.unwrap_or_default());
-        self.change(account, &[old, mark('#', END, end_s)]).await
+        let old = mark('!', EXPIRY_MARK, account.marks.end.unwrap_or_default());
+        self.apply_rules(account, &[old, mark('#', EXPIRY_MARK, end_s)]).await
     }
 
     async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
-        let rules = ["off".to_owned(), "resetpass".to_owned(), mark('#', SHUT, at_s)];
-        self.change(account, &rules).await
+        let rules = ["off".to_owned(), "resetpass".to_owned(), mark('#', LOCKED_MARK, at_s)];
+        self.apply_rules(account, &rules).await
     }
 
     async fn kill(&mut self, account: &Account) -> Result<(), AccountError> {
@@ -126,19 +126,19 @@ impl Leases for Redis {
 
     async fn mirror(&mut self, id: Option<&Id>) -> Result<(), AccountError> {
         for mut replica in self.replicas().await? {
-            // In this order: a lease that begins meanwhile is not taken for one that is gone.
-            let (there, here) = (replica.leased(id).await?, self.leased(id).await?);
-            for name in there.keys().filter(|name| !here.contains_key(*name)) {
+            // The replica is read first, so that a lease that is created in between is not mistaken for a removed one.
+            let (on_replica, on_primary) = (replica.lease_rules(id).await?, self.lease_rules(id).await?);
+            for name in on_replica.keys().filter(|name| !on_primary.contains_key(*name)) {
                 let _: () = replica.ask(cmd("ACL").arg("DELUSER").arg(name)).await?;
             }
-            for (name, rules) in here.iter().filter(|(name, rules)| there.get(*name) != Some(rules)) {
-                if times(rules, SHUT).next().is_some() {
+            for (name, rules) in on_primary.iter().filter(|(name, rules)| on_replica.get(*name) != Some(rules)) {
+                if marked_times(rules, LOCKED_MARK).next().is_some() {
                     // This ends its sessions too.
                     let _: () = replica.ask(cmd("ACL").arg("DELUSER").arg(name)).await?;
                 }
                 replica.set(name, rules).await?;
             }
-            if there != here {
+            if on_replica != on_primary {
                 replica.keep().await?;
             }
         }
@@ -147,10 +147,10 @@ impl Leases for Redis {
 }
 
 impl Redis {
-    /// The rules of one lease's account, or of all.
-    async fn leased(&mut self, id: Option<&Id>) -> Result<BTreeMap<String, Vec<String>>, AccountError> {
+    /// Returns the rules of one lease's account, or of all such accounts.
+    async fn lease_rules(&mut self, id: Option<&Id>) -> Result<BTreeMap<String, Vec<String>>, AccountError> {
         let mut all = self.accounts().await?;
-        all.retain(|name, _| Id::of_account(name, &self.user).is_some_and(|its| id.is_none_or(|id| *id == its)));
+        all.retain(|name, _| Id::of_account(name, &self.user).is_some_and(|lease_id| id.is_none_or(|id| *id == lease_id)));
         Ok(all)
     }
 
@@ -158,22 +158,22 @@ impl Redis {
         format!("{}:{})", self.mark(), new.holder.word())
     }
 
-    /// What an account may do, without the commands of admins.
-    async fn rights_of(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
+    /// Returns the rules that say what an account may do, without the admin commands.
+    async fn permissions_of(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
         let all = self.rules(like).await?.ok_or_else(|| no_account(&self.address, like))?;
         let mut rights = Vec::new();
-        for rule in all.into_iter().filter(|rule| super::is_right(rule) && !rule.is_empty()) {
+        for rule in all.into_iter().filter(|rule| super::is_permission_rule(rule) && !rule.is_empty()) {
             // A selector ends with its commands.
             match rule.strip_suffix(')').filter(|_| rule.starts_with(['+', '-'])) {
-                Some(last) => rights.extend([last.to_owned(), format!("{NO_ADMIN})")]),
+                Some(last) => rights.extend([last.to_owned(), format!("{DENY_ADMIN_COMMANDS})")]),
                 None => rights.push(rule),
             }
         }
-        rights.push(NO_ADMIN.to_owned());
+        rights.push(DENY_ADMIN_COMMANDS.to_owned());
         Ok(rights)
     }
 
-    async fn change(&mut self, account: &Account, rules: &[String]) -> Result<(), AccountError> {
+    async fn apply_rules(&mut self, account: &Account, rules: &[String]) -> Result<(), AccountError> {
         let _: () = self
             .ask(cmd("ACL").arg("SETUSER").arg(&account.name).arg(rules))
             .await?;

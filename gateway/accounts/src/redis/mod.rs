@@ -1,4 +1,5 @@
-//! Redis 7 and later, and Valkey. Replicas have accounts of their own, so each gets what its primary has.
+//! Support for Redis 7 and later, and Valkey. Replicas have their own accounts, so each change on the primary is copied
+//! to them.
 
 mod leases;
 
@@ -20,12 +21,12 @@ use crate::AccountError;
 use crate::address::Address;
 use crate::lease::is_lease;
 use crate::password::Password;
-use crate::server::{LOCKED_FOR, LOOK_EVERY, Server, Setup, WITHIN, late, lines, locked, taken};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, Setup, SERVER_TIMEOUT, timeout_error, lines, locked, taken};
 
-/// The oldest version that keeps rules apart by selectors, which tell twins from accounts of others.
-const OLDEST: u32 = 7;
-/// What the account that changes others may do.
-const MANAGES: [&str; 10] = [
+/// The oldest supported major version. It is the first with selectors, which distinguish twins from other accounts.
+const OLDEST_VERSION: u32 = 7;
+/// The ACL rules of the managing account.
+const MANAGER_RULES: [&str; 10] = [
     "-@all",
     "+acl",
     "+client|list",
@@ -38,7 +39,7 @@ const MANAGES: [&str; 10] = [
     "+auth",
 ];
 
-/// A session on a server.
+/// A session on a Redis or Valkey server.
 pub(crate) struct Redis {
     connection: MultiplexedConnection,
     address: Address,
@@ -48,12 +49,12 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
-        let unreachable = |why: String| {
-            let next = match why.contains("certificate") {
+        let unreachable = |reason: String| {
+            let next = match reason.contains("certificate") {
                 true => "name the file of its authority in SSL_CERT_FILE",
                 false => "check host and port, and whether the server listens there: encrypted for rediss://, else not",
             };
-            AccountError::away(address, why, next)
+            AccountError::away(address, reason, next)
         };
         let connecting = async {
             let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
@@ -61,7 +62,7 @@ impl Redis {
             if !address.tls {
                 return open(stream, user, password)
                     .await
-                    .map_err(|error| failed(address, user, &error));
+                    .map_err(|error| to_account_error(address, user, &error));
             }
             let tls = symbolon_http::tls().map_err(&unreachable)?;
             let name = ServerName::try_from(address.host.clone()).map_err(|error| unreachable(error.to_string()))?;
@@ -69,10 +70,10 @@ impl Redis {
             let stream = stream.map_err(|error| unreachable(error.to_string()))?;
             open(stream, user, password)
                 .await
-                .map_err(|error| failed(address, user, &error))
+                .map_err(|error| to_account_error(address, user, &error))
         };
         Ok(Self {
-            connection: timeout(WITHIN, connecting).await.map_err(|_| late(address))??,
+            connection: timeout(SERVER_TIMEOUT, connecting).await.map_err(|_| timeout_error(address))??,
             address: address.clone(),
             user: user.to_owned(),
             password: Password::new(password.expose()),
@@ -81,7 +82,7 @@ impl Redis {
 
     async fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, AccountError> {
         let answer = command.query_async(&mut self.connection).await;
-        answer.map_err(|error| failed(&self.address, &self.user, &error))
+        answer.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
     async fn info(&mut self) -> Result<BTreeMap<String, String>, AccountError> {
@@ -92,7 +93,7 @@ impl Redis {
             .collect())
     }
 
-    /// The rules of an account, as `ACL SETUSER` takes them; `None` if there is no such account.
+    /// Returns the rules of an account as `ACL SETUSER` takes them, or `None` if there is no such account.
     async fn rules(&mut self, account: &str) -> Result<Option<Vec<String>>, AccountError> {
         Ok(self.accounts().await?.remove(account))
     }
@@ -113,21 +114,21 @@ impl Redis {
             .await
     }
 
-    /// Lets a change outlast a restart of the server.
+    /// Saves the accounts, so that a change survives a restart of the server.
     async fn keep(&mut self) -> Result<(), AccountError> {
         let file: Vec<String> = self.ask(cmd("CONFIG").arg("GET").arg("aclfile")).await?;
-        let done = match file.get(1).is_some_and(|file| !file.is_empty()) {
+        let result = match file.get(1).is_some_and(|file| !file.is_empty()) {
             true => self.ask(cmd("ACL").arg("SAVE")).await,
             false => self.ask(cmd("CONFIG").arg("REWRITE")).await,
         };
-        done.map_err(|trouble| AccountError {
+        result.map_err(|error| AccountError {
             message: format!("{} would have the old passwords again after a restart", self.address),
             next: "let it keep accounts in a file: `aclfile /etc/redis/users.acl` in redis.conf".to_owned(),
-            ..trouble
+            ..error
         })
     }
 
-    /// The sessions on this server: their fields.
+    /// Lists the sessions on this server, each as a map of its fields.
     async fn clients(&mut self) -> Result<Vec<BTreeMap<String, String>>, AccountError> {
         let text: String = self.ask(cmd("CLIENT").arg("LIST")).await?;
         let fields = |line: &str| -> BTreeMap<String, String> {
@@ -139,9 +140,9 @@ impl Redis {
         Ok(text.lines().map(fields).collect())
     }
 
-    /// Sessions on the servers that copy this one.
+    /// Logs in to each replica of this server.
     async fn replicas(&mut self) -> Result<Vec<Self>, AccountError> {
-        let mut found = Vec::new();
+        let mut sessions = Vec::new();
         for (name, value) in self.info().await? {
             let is_replica = name
                 .strip_prefix("slave")
@@ -155,8 +156,8 @@ impl Redis {
                 let (host, address) = (host.to_owned(), self.address.clone());
                 let replica = Address { host, port, ..address };
                 let opened = Self::log_in(&replica, &self.user, &self.password).await;
-                found.push(
-                    opened.map_err(|trouble| match trouble.is_of_login() {
+                sessions.push(
+                    opened.map_err(|error| match error.is_login_failure() {
                         true => AccountError::new(
                             format!("{replica} copies {}, and does not know {}", self.address, self.user),
                             "run the same symbolon database add again",
@@ -164,29 +165,29 @@ impl Redis {
                         false => AccountError {
                             next: "let replicas announce an address at which they are reached: replica-announce-ip"
                                 .to_owned(),
-                            ..trouble
+                            ..error
                         },
                     })?,
                 );
             }
         }
-        Ok(found)
+        Ok(sessions)
     }
 
-    /// Gives the replicas these accounts as they are here.
-    async fn spread(&mut self, accounts: &[&str]) -> Result<(), AccountError> {
-        let here = self.accounts().await?;
+    /// Copies these accounts to the replicas.
+    async fn copy_to_replicas(&mut self, accounts: &[&str]) -> Result<(), AccountError> {
+        let on_primary = self.accounts().await?;
         for mut replica in self.replicas().await? {
-            let there = replica.accounts().await?;
+            let on_replica = replica.accounts().await?;
             let mut has_changed = false;
             for account in accounts {
-                if let (Some(rules), true) = (here.get(*account), here.get(*account) != there.get(*account)) {
+                if let (Some(rules), true) = (on_primary.get(*account), on_primary.get(*account) != on_replica.get(*account)) {
                     replica.set(account, rules).await?;
-                    // It may have been away when the login leaked.
-                    let mut end = cmd("CLIENT");
-                    end.arg("KILL").arg("USER").arg(*account);
+                    // The replica may have been unreachable when the credentials leaked.
+                    let mut kill = cmd("CLIENT");
+                    kill.arg("KILL").arg("USER").arg(*account);
                     if *account != self.user {
-                        let _: u64 = replica.ask(&end).await?;
+                        let _: u64 = replica.ask(&kill).await?;
                     }
                     has_changed = true;
                 }
@@ -198,7 +199,7 @@ impl Redis {
         Ok(())
     }
 
-    /// Only the primary tells others what has changed. After a failover it is not where it was.
+    /// Reconnects to the primary if this server is a replica, as after a failover. Only the primary propagates changes.
     async fn go_to_primary(&mut self) -> Result<(), AccountError> {
         let info = self.info().await?;
         let field = |name: &str| info.get(name).map(String::as_str);
@@ -213,7 +214,7 @@ impl Redis {
         Ok(())
     }
 
-    /// How a twin is told from accounts of others: a rule for a key that nobody has.
+    /// Returns the rule that distinguishes a twin from other accounts. It names a key that does not exist.
     fn mark(&self) -> String {
         format!("(~{}", self.user)
     }
@@ -221,15 +222,15 @@ impl Redis {
 
 #[async_trait]
 impl Server for Redis {
-    /// A session's name is the lock. Whoever sets it later sees the earlier one, and steps back; a session that has been silent
-    /// for a minute hangs, and ends.
+    /// Takes the lock by setting the session's name. A session that sets it later sees the earlier one, and backs off.
+    /// A session that has been idle for a minute is considered hung, and is terminated.
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
         self.go_to_primary().await?;
         let mut lock = "symbolon-rotation-".to_owned();
         for byte in sha256(owner.as_bytes()).iter().take(16) {
             let _ = write!(lock, "{byte:02x}");
         }
-        let until = Instant::now() + 2 * LOCKED_FOR;
+        let until = Instant::now() + 2 * LOCK_TIMEOUT;
         loop {
             let _: () = self.ask(cmd("CLIENT").arg("SETNAME").arg(&lock)).await?;
             let mut all = self.clients().await?;
@@ -245,30 +246,30 @@ impl Server for Redis {
                         .and_then(|text| text.parse::<u64>().ok())
                         .unwrap_or_default()
                 };
-                if number("idle") >= LOCKED_FOR.as_secs() {
+                if number("idle") >= LOCK_TIMEOUT.as_secs() {
                     let _: u64 = self.ask(cmd("CLIENT").arg("KILL").arg("ID").arg(number("id"))).await?;
                 }
             }
             if Instant::now() >= until {
                 return Err(locked(owner));
             }
-            sleep(LOOK_EVERY.mul_f64(0.5 + rand::random::<f64>())).await;
+            sleep(POLL_INTERVAL.mul_f64(0.5 + rand::random::<f64>())).await;
         }
     }
 
     async fn align(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
         let mut accounts = self.accounts().await?;
-        let (Some(of_owner), Some(of_twin)) = (accounts.remove(owner), accounts.remove(twin)) else {
-            let told = format!("{} lacks an account: {owner} or {twin}", self.address);
-            return Err(AccountError::new(told, "the same symbolon rotation add makes it again"));
+        let (Some(owner_rules), Some(current_rules)) = (accounts.remove(owner), accounts.remove(twin)) else {
+            let message = format!("{} lacks an account: {owner} or {twin}", self.address);
+            return Err(AccountError::new(message, "the same symbolon rotation add makes it again"));
         };
-        let wanted = self.alike(&of_owner, of_twin.iter().filter(|rule| rule.starts_with('#')).cloned());
-        if wanted != of_twin {
+        let wanted = self.twin_rules(&owner_rules, current_rules.iter().filter(|rule| rule.starts_with('#')).cloned());
+        if wanted != current_rules {
             self.set(twin, &wanted).await?;
             self.keep().await?;
         }
         let user = self.user.clone();
-        self.spread(&[owner, twin, &user]).await
+        self.copy_to_replicas(&[owner, twin, &user]).await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
@@ -290,10 +291,10 @@ impl Server for Redis {
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         let mut set = cmd("ACL");
-        set.arg("SETUSER").arg(account).arg("resetpass").arg(hashed(password));
+        set.arg("SETUSER").arg(account).arg("resetpass").arg(password_rule(password));
         let _: () = self.ask(&set).await?;
         self.keep().await?;
-        self.spread(&[account]).await
+        self.copy_to_replicas(&[account]).await
     }
 
     async fn ends_within(&mut self, _: &str, _: Duration) -> Result<bool, AccountError> {
@@ -305,12 +306,12 @@ impl Server for Redis {
     }
 
     async fn end_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
-        let mut end = cmd("CLIENT");
-        end.arg("KILL").arg("USER").arg(account);
-        // First here, in case a replica is away.
-        let _: u64 = self.ask(&end).await?;
+        let mut kill = cmd("CLIENT");
+        kill.arg("KILL").arg("USER").arg(account);
+        // The primary comes first, in case a replica is unreachable.
+        let _: u64 = self.ask(&kill).await?;
         for mut replica in self.replicas().await? {
-            let _: u64 = replica.ask(&end).await?;
+            let _: u64 = replica.ask(&kill).await?;
         }
         Ok(())
     }
@@ -334,20 +335,20 @@ impl Setup for Redis {
             ),
         };
         if info.get("cluster_enabled").is_some_and(|enabled| enabled == "1") {
-            let told = format!(
+            let message = format!(
                 "{} is part of a Redis Cluster, on which passwords do not rotate yet",
                 self.address
             );
             return Err(AccountError::new(
-                told,
+                message,
                 "let a program of yours change them: symbolon rotation add --help",
             ));
         }
         match version.split('.').next().and_then(|number| number.parse().ok()) {
-            Some(OLDEST..) => Ok(format!("{product} {version}")),
+            Some(OLDEST_VERSION..) => Ok(format!("{product} {version}")),
             _ => Err(AccountError::new(
                 format!("{} is {product} {version}", self.address),
-                format!("rotation needs Redis {OLDEST} or later, or Valkey"),
+                format!("rotation needs Redis {OLDEST_VERSION} or later, or Valkey"),
             )),
         }
     }
@@ -358,13 +359,13 @@ impl Setup for Redis {
     }
 
     async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError> {
-        let mut rules = vec!["on".to_owned(), hashed(password)];
-        rules.extend(MANAGES.map(str::to_owned));
+        let mut rules = vec!["on".to_owned(), password_rule(password)];
+        rules.extend(MANAGER_RULES.map(str::to_owned));
         self.set(name, &rules).await?;
         self.keep().await?;
-        self.spread(&[name]).await?;
+        self.copy_to_replicas(&[name]).await?;
         let mut all = self.accounts().await?;
-        all.retain(|one, rules| one != name && !is_lease(one) && rules.iter().any(|rule| rule.starts_with('#')));
+        all.retain(|account, rules| account != name && !is_lease(account) && rules.iter().any(|rule| rule.starts_with('#')));
         Ok(all.into_keys().collect())
     }
 
@@ -392,12 +393,12 @@ impl Setup for Redis {
                 } else {
                     return Ok(());
                 };
-                let told = format!(
+                let message = format!(
                     "{who} of {} log in as {account}, and would not learn of the new password",
                     self.address
                 );
                 Err(AccountError::new(
-                    told,
+                    message,
                     format!("give them an account of their own: {next}"),
                 ))
             }
@@ -405,7 +406,7 @@ impl Setup for Redis {
     }
 
     async fn is_twin(&mut self, account: &str, _: &str) -> Result<bool, AccountError> {
-        // Also if another account of ours made it: `make_twin` says what to do then.
+        // This includes twins that another managing account created. `make_twin` then says what to do.
         let rules = self.rules(account).await?.unwrap_or_default();
         Ok(rules.iter().any(|rule| rule.starts_with("(~symbolon_")))
     }
@@ -422,8 +423,8 @@ impl Setup for Redis {
             };
         }
         let password = Password::random();
-        let of_owner = self.rules(owner).await?.unwrap_or_default();
-        let rules = self.alike(&of_owner, [hashed(&password)]);
+        let owner_rules = self.rules(owner).await?.unwrap_or_default();
+        let rules = self.twin_rules(&owner_rules, [password_rule(&password)]);
         self.set(twin, &rules).await?;
         self.keep().await?;
         Ok(Some(password))
@@ -431,11 +432,11 @@ impl Setup for Redis {
 }
 
 impl Redis {
-    /// The rules of a twin: those of its owner, with hashes of its own.
-    fn alike(&self, of_owner: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
-        let (flags, rules): (Vec<_>, Vec<_>) = of_owner
+    /// Returns the rules of a twin: the owner's rules, with the twin's own password hashes.
+    fn twin_rules(&self, owner_rules: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
+        let (flags, rules): (Vec<_>, Vec<_>) = owner_rules
             .iter()
-            .filter(|rule| is_right(rule))
+            .filter(|rule| is_permission_rule(rule))
             .cloned()
             .partition(|rule| rule.contains("sanitize"));
         let mark = [
@@ -454,8 +455,8 @@ impl Redis {
     }
 }
 
-/// Whether a rule says what an account may do, and not how it logs in.
-fn is_right(rule: &str) -> bool {
+/// Returns whether a rule says what an account may do, rather than how it logs in.
+fn is_permission_rule(rule: &str) -> bool {
     !(rule.starts_with('#') || ["on", "off", "nopass"].contains(&rule))
 }
 
@@ -466,15 +467,15 @@ where
     let login = RedisConnectionInfo::default()
         .set_username(user)
         .set_password(password.expose());
-    let config = AsyncConnectionConfig::new().set_response_timeout(Some(WITHIN));
+    let config = AsyncConnectionConfig::new().set_response_timeout(Some(SERVER_TIMEOUT));
     let (connection, driver) = MultiplexedConnection::new_with_config(&login, stream, config).await?;
-    // If it breaks, the next command fails.
+    // If the connection breaks, the next command fails.
     tokio::spawn(driver);
     Ok(connection)
 }
 
-/// What the server keeps: it never sees a new password.
-fn hashed(password: &Password) -> String {
+/// Returns the rule that sets a password by its hash, so that the server never sees a new password.
+fn password_rule(password: &Password) -> String {
     let mut text = "#".to_owned();
     for byte in sha256(password.expose().as_bytes()) {
         let _ = write!(text, "{byte:02x}");
@@ -482,15 +483,15 @@ fn hashed(password: &Password) -> String {
     text
 }
 
-fn failed(address: &Address, user: &str, error: &RedisError) -> AccountError {
-    let why = error.to_string();
+fn to_account_error(address: &Address, user: &str, error: &RedisError) -> AccountError {
+    let reason = error.to_string();
     match error.code() {
         _ if error.kind() == ErrorKind::AuthenticationFailed => AccountError::refused_login(address, user),
         Some("NOPERM") => AccountError::new(
             format!("{user} may not do that on {address}"),
             "use an account that may change others: +acl +config|get +config|rewrite +client +info",
         )
-        .because(why),
-        _ => AccountError::new(format!("{address} refuses"), "see the reason").because(why),
+        .because(reason),
+        _ => AccountError::new(format!("{address} refuses"), "see the reason").because(reason),
     }
 }
