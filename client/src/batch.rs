@@ -1,4 +1,4 @@
-//! Many reads or writes at once, each independent: a failure does not affect the others.
+//! Runs many reads or writes concurrently. They are independent: the failure of one does not affect the others.
 
 use crate::client::Client;
 use crate::error::Error;

@@ -1,19 +1,19 @@
-//! A client: a verified roster, one identity, a connection to each node.
+//! The client, which holds a verified roster, one identity, and a connection to each node.
 
 use crate::clock::LogClock;
-use crate::confirm::Questions;
+use crate::confirm::OutcomeQueries;
 use crate::dial::Dialer;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::follow::follow;
 use crate::identity::Identity;
-use crate::limits::{BEGINS_PAUSE, COMMANDS_BYTES_MAX, LEADERLESS_WITHIN};
+use crate::limits::{BOOTING_RETRY_PAUSE, COMMANDS_BYTES_MAX, LEADERLESS_WITHIN};
 use crate::link;
-use crate::node::{Net, Node};
+use crate::node::{SharedContext, Node};
 use crate::random;
 use crate::session::Sessions;
-use crate::slow_answers::Spares;
-use crate::write::Paths;
+use crate::slow_answers::HedgeDelays;
+use crate::write::PathCache;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -31,30 +31,31 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// The name of a throwaway identity. Certificates show no name, so nobody sees it.
-const THROWAWAY: &str = "spiffe://symbolon.invalid/throwaway";
+const THROWAWAY_NAME: &str = "spiffe://symbolon.invalid/throwaway";
 
-/// Time limits.
+/// The time limits of a client.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// For a connection, including the proof of the node's identity.
+    /// The time limit for opening a connection, including the proof of the node's identity.
     pub connect_timeout: Duration,
-    /// For one answer of one node.
+    /// The time limit for one answer from one node.
     pub request_timeout: Duration,
-    /// Delay before a read asks a spare node; longer while answers usually take longer.
+    /// The minimum delay before a read asks an additional node. The delay grows while answers usually take longer.
     pub spare_delay: Duration,
-    /// Delay before a write goes to one more node; longer while answers usually take longer. The same bytes count once.
+    /// The minimum delay before a write is sent to an additional node. The delay grows while answers usually take
+    /// longer. The same bytes are applied only once.
     pub write_spare_delay: Duration,
-    /// For a whole write; after that it has failed, or its outcome is unknown.
+    /// The time limit for a whole write. After it, the write has failed or its outcome is unknown.
     pub write_within: Duration,
     /// How long the cluster may still accept a command, by log time; at most 10 min. Longer than `write_within`, so
     /// that a command with an unknown outcome can be sent again.
     pub command_life: Duration,
-    /// Deadline for everything that the client does, connecting included; it overrides the limits above.
+    /// The deadline for everything that the client does, including connecting. It overrides the limits above.
     pub until: Option<Instant>,
 }
 
 impl Options {
-    /// What is left of `limit` before the deadline.
+    /// Returns `limit`, or the time left until the deadline if that is shorter.
     pub(crate) fn within(&self, limit: Duration) -> Duration {
         match self.until {
             Some(until) => limit.min(until.saturating_duration_since(tokio::time::Instant::now().into_std())),
@@ -80,39 +81,42 @@ impl Default for Options {
 /// A connection to a cluster. Cheap to clone and to share; every call takes `&self`.
 #[derive(Clone)]
 pub struct Client {
-    /// As it connected.
+    /// The state for the roster with which the client connected. The states for later rosters are chained to it.
     first: Arc<Inner>,
 }
 
+/// A client's state for one roster: its connections to the nodes, and its caches.
 pub(crate) struct Inner {
-    pub(crate) net: Arc<Net>,
+    pub(crate) net: Arc<SharedContext>,
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) epochs: Epochs,
     pub(crate) sealing_keys: Vec<(u16, SealingPublicKey)>,
     pub(crate) clock: LogClock,
-    /// The leader that t nodes named last; 0: none.
+    /// The index of the leader that t nodes named most recently, or 0 if there is none.
     pub(crate) leader: AtomicU16,
     pub(crate) sessions: Sessions,
-    pub(crate) paths: Paths,
-    /// Limits the bytes of large commands in flight.
+    pub(crate) paths: PathCache,
+    /// The semaphore that limits the bytes of large commands in flight.
     pub(crate) commands: Semaphore,
-    pub(crate) questions: Questions,
-    pub(crate) spares: Spares,
-    /// How to find a newer roster.
+    /// The queued queries about the outcomes of commands.
+    pub(crate) questions: OutcomeQueries,
+    /// The delays after which an additional node is asked.
+    pub(crate) hedge_delays: HedgeDelays,
+    /// The cluster's address, which is used to fetch a newer roster.
     endpoint: Endpoint,
-    /// Takes over once the cluster's nodes have changed.
+    /// The state for a later roster, which takes over once the cluster's nodes have changed.
     next: OnceLock<Arc<Inner>>,
-    /// Held while that is being found.
-    following: tokio::sync::Mutex<()>,
+    /// The lock that is held while a later roster is fetched.
+    roster_update_lock: tokio::sync::Mutex<()>,
 }
 
 impl Client {
     /// Connects to the cluster at `endpoint` as `identity`.
     ///
-    /// `cached_roster` is what [`Client::rosters`] gave earlier, or the genesis roster's `encoded` bytes; it saves one
-    /// connection, and the client refuses nodes that show an older roster than it has seen. Without
-    /// it the client fetches the roster from any node, over a connection with a throwaway key that sends nothing, and
-    /// verifies it against the pinned hash before it shows its identity to anyone.
+    /// `cached_roster` is an earlier result of [`Client::rosters`], or the genesis roster's `encoded` bytes. It saves
+    /// one connection, and the client rejects nodes that show an older roster than it has seen. Without it, the client
+    /// fetches the roster from any node, over a connection with a throwaway key that sends nothing, and verifies it
+    /// against the pinned hash before it shows its identity to anyone.
     ///
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`] if no node can be reached and proves its identity.
@@ -129,36 +133,38 @@ impl Client {
             None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, None).await?,
         };
         let first = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
-        let mut met = first.meet_nodes(Meet::UntilChanged).await;
-        if first.net.has_changed.swap(false, Ordering::AcqRel) {
+        let mut connected = first.connect_nodes(WaitFor::ThresholdOrNewRoster).await;
+        if first.net.roster_changed.swap(false, Ordering::AcqRel) {
             if let Some(next) = first.follow().await {
                 return Ok(Self { first: next });
             }
-            // One node claims a later roster that nobody proves: the others serve.
-            met = first.meet_nodes(Meet::Enough).await;
+            // One node claims a later roster that nobody can prove, so use the other nodes.
+            connected = first.connect_nodes(WaitFor::Threshold).await;
         }
-        met?;
+        connected?;
         Ok(Self { first })
     }
 
-    /// What speaks to the nodes of the newest roster. If some have changed, it is found while the others serve on.
+    /// Returns the state for the newest known roster. If the nodes have changed, the new roster is fetched in the
+    /// background while the remaining nodes keep serving.
     pub(crate) fn inner(&self) -> &Arc<Inner> {
         self.first.latest()
     }
 
-    /// The verified roster; a later one once the cluster's nodes have changed.
+    /// Returns the newest verified roster. It changes when the cluster's nodes change.
     #[must_use]
     pub fn roster(&self) -> &Roster {
         &self.inner().net.roster
     }
 
-    /// All rosters that it has verified, for [`Client::connect`].
+    /// Returns all rosters that the client has verified, encoded for [`Client::connect`].
     #[must_use]
     pub fn rosters(&self) -> Bytes {
         self.inner().net.rosters.encoded()
     }
 
-    /// The cluster's time, ms since 1970, as [`Client::status`] last heard it; before that, this machine's.
+    /// Returns the cluster's time in ms since 1970, based on the last [`Client::status`]. Before that, it returns this
+    /// machine's time.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.inner().clock.now_ms()
@@ -171,7 +177,7 @@ impl Client {
         inner.clock.now_ms()
     }
 
-    /// As whom the nodes let this job in, if it came with its platform's token.
+    /// Returns the identity under which the nodes accepted this job, if it logged in with an OIDC token.
     #[must_use]
     pub fn login(&self) -> Option<v1::LoginReply> {
         let inner = self.inner();
@@ -179,7 +185,7 @@ impl Client {
         login.clone()
     }
 
-    /// This client's identity.
+    /// Returns this client's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.inner().net.identity
@@ -195,29 +201,29 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// When a client has met nodes enough.
+/// The condition under which a client stops waiting for more connections to open.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Meet {
-    /// t of them.
-    Enough,
-    /// The same, or one shows a later roster: nodes that have left would not answer.
-    UntilChanged,
+enum WaitFor {
+    /// t nodes are connected.
+    Threshold,
+    /// t nodes are connected, or one shows a later roster. Nodes that have left the cluster would never answer.
+    ThresholdOrNewRoster,
 }
 
 impl Inner {
     fn new(rosters: Rosters, identity: Arc<Identity>, options: Options, endpoint: Endpoint) -> Result<Self, Error> {
         let roster = rosters.newest().clone();
-        let unusable = |what: String| Error::new(Code::NotTheNode, "the roster cannot be used").because(what);
-        let epochs = Epochs::of(&rosters).map_err(|bad| unusable(bad.to_string()))?;
+        let unusable = |reason: String| Error::new(Code::NotTheNode, "the roster cannot be used").because(reason);
+        let epochs = Epochs::of(&rosters).map_err(|error| unusable(error.to_string()))?;
         let sealing_key = |node: &symbolon_wire::roster::Node| {
             let key = SealingPublicKey::parse(&node.sealing_key);
             key.map(|key| (node.index, key))
-                .map_err(|bad| unusable(format!("node {}: {bad}", node.index)))
+                .map_err(|error| unusable(format!("node {}: {error}", node.index)))
         };
         let sealing_keys = roster.nodes.iter().map(sealing_key).collect::<Result<_, _>>()?;
         let members = roster.nodes.clone();
-        let spares = Spares::new(&options);
-        let net = Arc::new(Net {
+        let hedge_delays = HedgeDelays::new(&options);
+        let net = Arc::new(SharedContext {
             roster,
             rosters,
             identity,
@@ -226,7 +232,7 @@ impl Inner {
             fallback: endpoint.hosts().to_vec(),
             started: tokio::time::Instant::now(),
             login: Mutex::default(),
-            has_changed: AtomicBool::new(false),
+            roster_changed: AtomicBool::new(false),
         });
         Ok(Self {
             nodes: members
@@ -239,54 +245,57 @@ impl Inner {
             clock: LogClock::default(),
             leader: AtomicU16::new(0),
             sessions: Sessions::default(),
-            paths: Paths::default(),
+            paths: PathCache::default(),
             commands: Semaphore::new(COMMANDS_BYTES_MAX),
-            questions: Questions::default(),
-            spares,
+            questions: OutcomeQueries::default(),
+            hedge_delays,
             endpoint,
             next: OnceLock::new(),
-            following: tokio::sync::Mutex::default(),
+            roster_update_lock: tokio::sync::Mutex::default(),
         })
     }
 
-    /// What speaks to the nodes of the newest roster, as far as that is known. If some have changed, it is found in the background.
+    /// Returns the state for the newest known roster. If the nodes have changed, it starts fetching the new roster in
+    /// the background.
     pub(crate) fn latest(self: &Arc<Self>) -> &Arc<Self> {
-        let now = self.last();
-        if now.net.has_changed.load(Ordering::Acquire)
-            && now.following.try_lock().is_ok()
+        let current = self.last();
+        if current.net.roster_changed.load(Ordering::Acquire)
+            && current.roster_update_lock.try_lock().is_ok()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let now = Arc::clone(now);
-            runtime.spawn(async move { now.moved_on().await });
+            let current = Arc::clone(current);
+            runtime.spawn(async move { current.follow_roster_change().await });
         }
-        now
+        current
     }
 
+    /// Returns the last state in the chain of rosters.
     fn last(self: &Arc<Self>) -> &Arc<Self> {
-        let mut now = self;
-        while let Some(next) = now.next.get() {
-            now = next;
+        let mut current = self;
+        while let Some(next) = current.next.get() {
+            current = next;
         }
-        now
+        current
     }
 
-    /// What speaks to the nodes of a later roster, once a node has shown one.
-    pub(crate) async fn moved_on(self: &Arc<Self>) -> Option<Arc<Self>> {
-        let _one_finds_it = self.following.lock().await;
-        if self.next.get().is_none() && self.net.has_changed.load(Ordering::Acquire) {
+    /// Returns the state for a later roster, if a node has shown one. Fetches that roster first if necessary.
+    pub(crate) async fn follow_roster_change(self: &Arc<Self>) -> Option<Arc<Self>> {
+        let _guard = self.roster_update_lock.lock().await;
+        if self.next.get().is_none() && self.net.roster_changed.load(Ordering::Acquire) {
             if let Some(next) = self.follow().await {
                 // Only the task that holds the lock sets it.
                 let _ = self.next.set(next);
             }
             // A node that does not prove its roster changes nothing.
-            self.net.has_changed.store(false, Ordering::Release);
+            self.net.roster_changed.store(false, Ordering::Release);
         }
         self.next.get().map(|next| Arc::clone(next.last()))
     }
 
-    /// On what to try a failed call once more: the cluster's nodes have changed meanwhile, or begin anew at this moment.
-    pub(crate) async fn once_more(self: &Arc<Self>, error: &Error, until: tokio::time::Instant) -> Option<Arc<Self>> {
-        let is_passing = matches!(
+    /// Returns the state with which to retry a failed call, or `None` if a retry cannot help. It helps if the cluster's
+    /// nodes have changed meanwhile, or are just starting.
+    pub(crate) async fn state_for_retry(self: &Arc<Self>, error: &Error, until: tokio::time::Instant) -> Option<Arc<Self>> {
+        let is_transient = matches!(
             error.code,
             Code::NoQuorum
                 | Code::NotFresh
@@ -297,43 +306,43 @@ impl Inner {
                 | Code::NodeAtFault
                 | Code::NotTheNode
         );
-        if !is_passing || tokio::time::Instant::now() >= until {
+        if !is_transient || tokio::time::Instant::now() >= until {
             return None;
         }
         loop {
             if error.code == Code::EpochChanged {
-                self.net.has_changed.store(true, Ordering::Release);
+                self.net.roster_changed.store(true, Ordering::Release);
             }
-            match self.moved_on().await {
+            match self.follow_roster_change().await {
                 Some(next) => return Some(next),
-                // Nodes show the new roster a moment after it has come into force.
+                // Nodes show the new roster a moment after it has become active.
                 None if error.code == Code::EpochChanged && tokio::time::Instant::now() < until => {
-                    tokio::time::sleep(BEGINS_PAUSE).await;
+                    tokio::time::sleep(BOOTING_RETRY_PAUSE).await;
                 }
                 None => break,
             }
         }
-        let begins = self.nodes.iter().any(|node| node.begins());
-        if begins {
-            tokio::time::sleep(BEGINS_PAUSE).await;
+        let is_booting = self.nodes.iter().any(|node| node.is_booting());
+        if is_booting {
+            tokio::time::sleep(BOOTING_RETRY_PAUSE).await;
         }
-        begins.then(|| Arc::clone(self))
+        is_booting.then(|| Arc::clone(self))
     }
 
-    /// Asks again while the cluster's nodes change.
-    pub(crate) async fn lasting<T, F>(self: &Arc<Self>, ask: impl Fn(Arc<Self>) -> F) -> Result<T, Error>
+    /// Runs a request, and retries it while the cluster's nodes are changing or starting.
+    pub(crate) async fn with_retries<T, F>(self: &Arc<Self>, request: impl Fn(Arc<Self>) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         let until = tokio::time::Instant::now() + self.net.options.within(LEADERLESS_WITHIN);
         let mut inner = Arc::clone(self);
         loop {
-            match ask(Arc::clone(&inner)).await {
-                Err(error) => match inner.once_more(&error, until).await {
+            match request(Arc::clone(&inner)).await {
+                Err(error) => match inner.state_for_retry(&error, until).await {
                     Some(next) => inner = next,
                     None => return Err(error),
                 },
-                answered => return answered,
+                result => return result,
             }
         }
     }
@@ -344,8 +353,8 @@ impl Inner {
         // The hosts that the address names may have left long ago.
         let members = self.net.roster.nodes.iter().map(|node| node.address.clone());
         let hosts: Vec<String> = self.endpoint.hosts().iter().cloned().chain(members).collect();
-        let known = Some(self.net.roster.version);
-        let newest = fetch_roster(&hosts, self.endpoint.genesis(), options, ALPN_CLIENT, known)
+        let known_version = Some(self.net.roster.version);
+        let newest = fetch_roster(&hosts, self.endpoint.genesis(), options, ALPN_CLIENT, known_version)
             .await
             .ok()?;
         let next = Self::new(
@@ -355,62 +364,63 @@ impl Inner {
             self.endpoint.clone(),
         )
         .ok()?;
-        next.meet_nodes(Meet::Enough).await.ok()?;
+        next.connect_nodes(WaitFor::Threshold).await.ok()?;
         Some(Arc::new(next))
     }
 
     /// Opens connections to all nodes. Returns as soon as t are open, or with fewer when the others take too long.
-    async fn meet_nodes(&self, until: Meet) -> Result<(), Error> {
-        let patience = tokio::time::Instant::now() + self.net.options.within(self.net.options.connect_timeout);
+    async fn connect_nodes(&self, wait_for: WaitFor) -> Result<(), Error> {
+        let deadline = tokio::time::Instant::now() + self.net.options.within(self.net.options.connect_timeout);
         let mut dialling = JoinSet::new();
         for node in &self.nodes {
             let node = node.clone();
             dialling.spawn(async move { node.live().await.map(|_| ()) });
         }
-        let (mut met, mut errors) = (0, Vec::new());
+        let (mut connected, mut errors) = (0, Vec::new());
         loop {
-            let joined = match met {
+            let joined = match connected {
                 0 => dialling.join_next().await,
                 // The remaining nodes may be down; a caller that needs them waits for them again.
-                _ => match tokio::time::timeout_at(patience, dialling.join_next()).await {
+                _ => match tokio::time::timeout_at(deadline, dialling.join_next()).await {
                     Ok(joined) => joined,
                     Err(_) => break,
                 },
             };
             let Some(joined) = joined else { break };
             match joined {
-                Ok(Ok(())) => met += 1,
+                Ok(Ok(())) => connected += 1,
                 Ok(Err(error)) => errors.push(error),
                 Err(aborted) => errors.push(Error::new(Code::Internal, aborted.to_string())),
             }
-            let has_changed = || self.net.has_changed.load(Ordering::Acquire);
-            if met >= self.threshold() || (until == Meet::UntilChanged && has_changed()) {
+            let roster_changed = || self.net.roster_changed.load(Ordering::Acquire);
+            if connected >= self.threshold() || (wait_for == WaitFor::ThresholdOrNewRoster && roster_changed()) {
                 break;
             }
         }
-        match met {
-            0 => Err(nobody(errors)),
+        match connected {
+            0 => Err(no_usable_node_error(errors)),
             _ => Ok(()),
         }
     }
 
-    /// The threshold t.
+    /// Returns the threshold t.
     pub(crate) fn threshold(&self) -> usize {
         usize::from(self.net.roster.threshold)
     }
 
-    /// How many refusals make t answers impossible: n − t + 1.
-    pub(crate) fn blocking(&self) -> usize {
+    /// Returns the number of refusals that makes t answers impossible: n − t + 1.
+    pub(crate) fn blocking_refusals(&self) -> usize {
         self.nodes.len() - self.threshold() + 1
     }
 
-    /// Nodes to ask, nearest first, without those `excluded`. Missing connections are opened in the background.
-    pub(crate) fn ranked(&self, excluded: &[u16]) -> Vec<Arc<Node>> {
-        let asked = self.nodes.iter().filter(|node| !excluded.contains(&node.index));
-        let mut ranked: Vec<_> = asked.map(|node| (node.rank(), node)).collect();
-        ranked.sort_by_key(|(rank, node)| (*rank, node.index));
-        let ranked = ranked.into_iter().map(|(_, node)| node);
-        ranked.inspect(|node| node.reconnect()).cloned().collect()
+    /// Returns the nodes to ask, nearest first, without those in `excluded`. Missing connections are opened in the
+    /// background.
+    pub(crate) fn ranked_nodes(&self, excluded: &[u16]) -> Vec<Arc<Node>> {
+        let candidates = self.nodes.iter().filter(|node| !excluded.contains(&node.index));
+        let mut ranked_nodes: Vec<_> = candidates.map(|node| (node.rank(), node)).collect();
+        ranked_nodes.sort_by_key(|(rank, node)| (*rank, node.index));
+        let ranked_nodes = ranked_nodes.into_iter().map(|(_, node)| node);
+        ranked_nodes.inspect(|node| node.reconnect()).cloned().collect()
     }
 
     pub(crate) fn node(&self, index: u16) -> Option<Arc<Node>> {
@@ -427,55 +437,56 @@ pub async fn later_rosters(endpoint: &Endpoint, after: Option<u64>, options: &Op
     fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, after).await
 }
 
-/// Fetches the rosters with a throwaway key, from the first host that proves them from the pinned one on, and if one is
-/// `known`, a newer one.
+/// Fetches the rosters with a throwaway key, from the first host that proves them starting at the pinned genesis. If
+/// `known_version` is given, only a newer roster is accepted.
 pub(crate) async fn fetch_roster(
     hosts: &[String],
     genesis: &Hash,
     options: &Options,
     protocol: &'static [u8],
-    known: Option<u64>,
+    known_version: Option<u64>,
 ) -> Result<Rosters, Error> {
-    let throwaway = Identity::generate(THROWAWAY, &mut random::rng());
-    let throwaway = Arc::new(throwaway.map_err(|bad| Error::new(Code::Internal, bad.to_string()))?);
-    let dialer = Arc::new(Dialer::speaking(protocol));
-    let mut asking = JoinSet::new();
+    let throwaway = Identity::generate(THROWAWAY_NAME, &mut random::rng());
+    let throwaway = Arc::new(throwaway.map_err(|error| Error::new(Code::Internal, error.to_string()))?);
+    let dialer = Arc::new(Dialer::with_protocol(protocol));
+    let mut tasks = JoinSet::new();
     for host in hosts {
         let (host, throwaway, dialer) = (host.clone(), throwaway.clone(), dialer.clone());
         let (pinned, within): (Hash, _) = (*genesis, options.within(options.connect_timeout));
-        asking.spawn(async move {
+        tasks.spawn(async move {
             // No node has index 0: any may answer.
-            let linked = link::connect(&dialer, &host, 0, &throwaway, None, within).await;
-            let linked = linked.map_err(|error| Error::new(error.code(), error.to_string()))?;
-            let followed = follow(&linked, &pinned, within).await;
-            let newer = followed.and_then(|rosters| match known {
-                Some(known) if rosters.newest().version <= known => Err("it knows no newer roster".to_owned()),
+            let connection = link::connect(&dialer, &host, 0, &throwaway, None, within).await;
+            let connection = connection.map_err(|error| Error::new(error.code(), error.to_string()))?;
+            let followed = follow(&connection, &pinned, within).await;
+            let newer = followed.and_then(|rosters| match known_version {
+                Some(known_version) if rosters.newest().version <= known_version => Err("it knows no newer roster".to_owned()),
                 _ => Ok(rosters),
             });
-            newer.map_err(|why| Error::new(Code::NotTheNode, format!("{host}: {why}")))
+            newer.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
         });
     }
     let mut errors = Vec::new();
-    while let Some(joined) = asking.join_next().await {
+    while let Some(joined) = tasks.join_next().await {
         match joined {
             Ok(Ok(rosters)) => return Ok(rosters),
             Ok(Err(error)) => errors.push(error),
             Err(aborted) => errors.push(Error::new(Code::Internal, aborted.to_string())),
         }
     }
-    Err(nobody(errors))
+    Err(no_usable_node_error(errors))
 }
 
-/// The error when no node can be used. A server that could not prove its identity outweighs one that is unreachable.
-pub(crate) fn nobody(mut errors: Vec<Error>) -> Error {
-    let of = |code: Code| errors.iter().find(|error| error.code == code).map(|error| error.code);
+/// Returns the error for when no node can be used. A server that could not prove its identity takes precedence over one
+/// that is unreachable.
+pub(crate) fn no_usable_node_error(mut errors: Vec<Error>) -> Error {
+    let find_code = |code: Code| errors.iter().find(|error| error.code == code).map(|error| error.code);
     let other = || {
         errors
             .iter()
             .map(|error| error.code)
             .find(|code| *code != Code::Unreachable)
     };
-    let code = of(Code::NotTheNode).or_else(other).unwrap_or(Code::Unreachable);
+    let code = find_code(Code::NotTheNode).or_else(other).unwrap_or(Code::Unreachable);
     // All nodes may say the same, about this client's token or key.
     if let [first, others @ ..] = errors.as_slice()
         && !matches!(code, Code::NotTheNode | Code::Unreachable)
@@ -483,13 +494,13 @@ pub(crate) fn nobody(mut errors: Vec<Error>) -> Error {
     {
         return first.clone();
     }
-    let (what, next) = match code {
+    let (message, next) = match code {
         Code::NotTheNode => (
             "the server at this address does not prove to be a node of this cluster",
-            "stop here, and compare the genesis hash of the address with your operators' one",
+            "stop here, and compare the genesis hash of the address with the one that your operators have",
         ),
         Code::Unreachable => (
-            "no node can be reached: the cluster does not run, or the network does not lead there",
+            "no node can be reached: the cluster does not run, or the network cannot reach it",
             "start its nodes, or check address and network (QUIC is UDP): symbolon doctor",
         ),
         Code::ClockApart => (
@@ -497,7 +508,7 @@ pub(crate) fn nobody(mut errors: Vec<Error>) -> Error {
             "compare `date -u` with a clock that you trust, and set the one that is wrong",
         ),
         Code::Sealed => (
-            "the nodes are sealed: since their start they wait for the operators",
+            "the nodes are sealed: they have been waiting for the operators since they started",
             "each operator: symbolon ceremony unseal",
         ),
         _ => ("no node can be used", "symbolon doctor"),
@@ -506,12 +517,12 @@ pub(crate) fn nobody(mut errors: Vec<Error>) -> Error {
         .iter_mut()
         .flat_map(|error| std::mem::take(&mut error.culprits))
         .collect();
-    let mut told = Error::new(code, what);
-    told.because = errors.iter().map(|error| error.in_one_line()).collect();
+    let mut summary = Error::new(code, message);
+    summary.because = errors.iter().map(|error| error.in_one_line()).collect();
     // Nodes fail in any order; sorted reasons are easier to compare with those of an earlier attempt.
-    told.because.sort_unstable();
-    told.culprits = culprits;
-    told.next(next)
+    summary.because.sort_unstable();
+    summary.culprits = culprits;
+    summary.next(next)
 }
 
 #[cfg(test)]
@@ -524,7 +535,7 @@ mod tests {
 
     #[test]
     fn when_nobody_answers_every_address_is_named_with_its_cause() {
-        let error = nobody(vec![silent("b:1"), silent("a:1")]);
+        let error = no_usable_node_error(vec![silent("b:1"), silent("a:1")]);
         assert_eq!(error.code, Code::Unreachable);
         assert_eq!(
             error.because,
@@ -538,7 +549,7 @@ mod tests {
 
     #[test]
     fn somebody_who_proves_another_genesis_is_told_apart_from_nobody() {
-        let error = nobody(vec![
+        let error = no_usable_node_error(vec![
             silent("a:1"),
             Error::new(Code::NotTheNode, "b:1: another genesis"),
         ]);

@@ -5,35 +5,36 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
-/// An estimate of log time, ms since 1970.
+/// An estimate of log time, in ms since 1970.
 #[derive(Debug, Default)]
 pub(crate) struct LogClock(Mutex<Option<(u64, Instant)>>);
 
 impl LogClock {
-    /// Accepts the time of a single node only if it is earlier. If the client signed a command for a later time, a node
-    /// could hold the command back, report it as expired, and have it applied when nobody expects it any more.
-    pub(crate) fn heard_from_one(&self, log_time_ms: u64) {
+    /// Sets the log time that a single node reported, but only if it is earlier than the estimate. If the client signed
+    /// a command for a later time, a node could hold the command back, report it as expired, and have it applied when
+    /// nobody expects it any more.
+    pub(crate) fn set_if_earlier(&self, log_time_ms: u64) {
         if log_time_ms < self.now_ms() {
-            self.heard(log_time_ms);
+            self.set(log_time_ms);
         }
     }
 
     /// Sets the log time that the nodes reported.
-    pub(crate) fn heard(&self, log_time_ms: u64) {
+    pub(crate) fn set(&self, log_time_ms: u64) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((log_time_ms, Instant::now()));
     }
 
-    /// The approximate log time now.
+    /// Returns the current estimate of log time.
     pub(crate) fn now_ms(&self) -> u64 {
-        let heard = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match heard {
+        let last_report = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match last_report {
             Some((ms, at)) => ms.saturating_add(millis(at.elapsed())),
             None => wall_ms(),
         }
     }
 }
 
-/// This machine's clock.
+/// Returns the time of this machine's wall clock, in ms since 1970.
 fn wall_ms() -> u64 {
     #[cfg(feature = "simulation")]
     if let Some(wall_ms) = crate::simulation::wall_ms() {
@@ -54,17 +55,17 @@ mod tests {
     fn what_a_node_said_counts_rather_than_the_wall_clock() {
         let clock = LogClock::default();
         assert!(clock.now_ms() > 1_700_000_000_000);
-        clock.heard(5_000);
+        clock.set(5_000);
         assert!((5_000..6_000).contains(&clock.now_ms()));
     }
 
     #[test]
     fn one_node_moves_it_back_and_never_on() {
         let clock = LogClock::default();
-        clock.heard(5_000);
-        clock.heard_from_one(1_000_000);
+        clock.set(5_000);
+        clock.set_if_earlier(1_000_000);
         assert!((5_000..6_000).contains(&clock.now_ms()));
-        clock.heard_from_one(3_000);
+        clock.set_if_earlier(3_000);
         assert!((3_000..4_000).contains(&clock.now_ms()));
     }
 }

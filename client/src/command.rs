@@ -1,4 +1,4 @@
-//! Commands: a body, and signatures over exactly its bytes (docs/specs/fragment.md).
+//! Builds and signs commands. A command is a body, and signatures over exactly its bytes (docs/specs/fragment.md).
 
 use crate::client::Client;
 use crate::error::Error;
@@ -35,11 +35,11 @@ pub fn sign_command(command: &mut v1::Command, identity: &Identity) -> Result<()
             Code::Exists,
             format!("{} has signed this command already", identity.name()),
         )
-        .next("another operator signs it; symbolon command show FILE says who has"));
+        .next("ask another operator to sign it; symbolon command show FILE lists who has signed"));
     }
     if command.signatures.len() >= SIGNATURES_MAX {
-        let what = format!("the command carries {SIGNATURES_MAX} signatures, the most there may be");
-        return Err(Error::new(Code::TooLarge, what));
+        let message = format!("the command carries {SIGNATURES_MAX} signatures, which is the maximum");
+        return Err(Error::new(Code::TooLarge, message));
     }
     let signature = identity.sign(&signing_bytes(&command.body));
     let signature = signature.map_err(|error| Error::new(Code::Internal, error.to_string()))?;

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::node::{Failure, Node};
 use crate::query::{ask, encode};
 use crate::round::{Event, Round};
-use crate::submit::{Level, Recorded, take};
+use crate::submit::{Level, Recorded, submit_to_node};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,53 +17,55 @@ use symbolon_wire::{Code, v1};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// What one node has recorded of a command, and the state index of its answer.
+/// The outcome that one node has recorded for a command, and the state index of its answer.
 type NodeOutcome = (v1::RecordedOutcome, u64);
 
 /// The node that is asked, and the node whose claim is checked. If a lying node invents an index, it thus delays only
 /// the questions about its own answers.
 type NodePair = (u16, u16);
 
-/// Questions that wait for the previous answer: a client that writes a lot asks about many commands at once.
+/// Queries about the outcomes of commands that wait for the answer to the previous query. A client that writes a lot
+/// thus asks about many commands in one request.
 #[derive(Default)]
-pub(crate) struct Questions(Mutex<HashMap<NodePair, Vec<Waiting>>>);
+pub(crate) struct OutcomeQueries(Mutex<HashMap<NodePair, Vec<OutcomeQuery>>>);
 
-struct Waiting {
+/// A query about the outcome of one command, with the channel for its answer.
+struct OutcomeQuery {
     command: v1::CommandRef,
     index: u64,
-    heard: oneshot::Sender<Result<NodeOutcome, Failure>>,
+    respond: oneshot::Sender<Result<NodeOutcome, Failure>>,
 }
 
-impl Questions {
-    /// Adds a question. Returns whether no task is asking yet.
-    fn add(&self, between: NodePair, waiting: Waiting) -> bool {
+impl OutcomeQueries {
+    /// Queues a query. Returns `true` if no task is sending queries for this pair yet.
+    fn add(&self, pair: NodePair, waiting: OutcomeQuery) -> bool {
         let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let idle = !questions.contains_key(&between);
-        questions.entry(between).or_default().push(waiting);
+        let idle = !questions.contains_key(&pair);
+        questions.entry(pair).or_default().push(waiting);
         idle
     }
 
-    /// Takes the next questions to ask. If there are none, the task that asks must end.
-    fn next(&self, between: NodePair) -> Vec<Waiting> {
+    /// Removes and returns the next batch of queries. If it is empty, the task that sends them must exit.
+    fn next(&self, pair: NodePair) -> Vec<OutcomeQuery> {
         let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(waiting) = questions.get_mut(&between) else {
+        let Some(waiting) = questions.get_mut(&pair) else {
             return Vec::new();
         };
         let next: Vec<_> = waiting.drain(..waiting.len().min(OUTCOMES_MAX)).collect();
         if next.is_empty() {
-            questions.remove(&between);
+            questions.remove(&pair);
         }
         next
     }
 }
 
 impl Inner {
-    /// Asks other nodes until t nodes, including `by`, say the same of a command. Otherwise returns what they said
-    /// instead.
-    pub(crate) async fn confirmed(
+    /// Asks other nodes until t nodes, including `claimant`, report the same outcome for a command. Otherwise returns what
+    /// they reported instead.
+    pub(crate) async fn confirm_outcome(
         self: &Arc<Self>,
         command: &CommandId,
-        by: u16,
+        claimant: u16,
         recorded: &Recorded,
         until: Instant,
     ) -> Result<(), Vec<(u16, Failure)>> {
@@ -74,9 +76,9 @@ impl Inner {
         }
         let asking = |node: Arc<Node>| {
             let (inner, command, index) = (self.clone(), command.to_message(), recorded.index());
-            async move { inner.hear(node, by, command, index).await }
+            async move { inner.query_outcome(node, claimant, command, index).await }
         };
-        let mut round = Round::new(self.ranked(&[by]), &self.spares.confirmations);
+        let mut round = Round::new(self.ranked_nodes(&[claimant]), &self.hedge_delays.confirmations);
         for _ in 0..needed {
             round.ask(asking);
         }
@@ -84,9 +86,9 @@ impl Inner {
         while needed > 0 {
             let event = tokio::time::timeout_at(until, round.next()).await;
             match event.unwrap_or(Event::Idle) {
-                Event::From(_, Ok((heard, _))) if recorded.is_that_of(&heard) => needed -= 1,
-                Event::From(node, Ok((heard, at))) => {
-                    failures.push((node, contrary(&heard, at)));
+                Event::From(_, Ok((outcome, _))) if recorded.matches_outcome(&outcome) => needed -= 1,
+                Event::From(node, Ok((outcome, state_index))) => {
+                    failures.push((node, contradiction(&outcome, state_index)));
                     round.ask(asking);
                 }
                 Event::From(node, Err(failure)) => {
@@ -102,14 +104,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Checks that t nodes, including `by`, say that a write has reached `level`. The others get the same bytes, which
-    /// count once, and wait for the level as the first node did. The error names the first node that says that the
-    /// version is gone, if any does.
-    pub(crate) async fn reached(
+    /// Checks that t nodes, including `claimant`, confirm that a write has reached `level`. The other nodes get the same
+    /// bytes, which are applied only once, and wait for the level as the first node did. The error names the first node
+    /// that reports that the version no longer exists, if any does.
+    pub(crate) async fn confirm_level(
         self: &Arc<Self>,
         level: Level,
         bytes: &Bytes,
-        (by, recorded): (u16, &Recorded),
+        (claimant, recorded): (u16, &Recorded),
         until: Instant,
     ) -> Result<(), Option<u16>> {
         let Recorded::Done(done) = recorded else { return Ok(()) };
@@ -123,13 +125,13 @@ impl Inner {
         }
         let ask = |node: Arc<Node>| {
             let bytes = bytes.clone();
-            async move { take(&node, bytes, until.saturating_duration_since(Instant::now())).await }
+            async move { submit_to_node(&node, bytes, until.saturating_duration_since(Instant::now())).await }
         };
-        let mut round = Round::new(self.ranked(&[by]), &self.spares.confirmations);
+        let mut round = Round::new(self.ranked_nodes(&[claimant]), &self.hedge_delays.confirmations);
         for _ in 0..needed {
             round.ask(ask);
         }
-        let mut gone = None;
+        let mut gone_according_to = None;
         while needed > 0 {
             match round.next().await {
                 Event::From(_, Ok(Recorded::Done(other)))
@@ -137,49 +139,49 @@ impl Inner {
                 {
                     needed -= 1;
                 }
-                Event::From(node, told) => {
-                    if let Ok(Recorded::Refused { error, .. }) | Err(Failure::Refused { error, .. }) = told
+                Event::From(node, result) => {
+                    if let Ok(Recorded::Refused { error, .. }) | Err(Failure::Refused { error, .. }) = result
                         && error.code == Code::NotFound
                     {
-                        gone = gone.or(Some(node));
+                        gone_according_to = gone_according_to.or(Some(node));
                     }
                     round.ask(ask);
                 }
                 Event::Slow => {
                     round.ask(ask);
                 }
-                Event::Idle => return Err(gone),
+                Event::Idle => return Err(gone_according_to),
             }
         }
         Ok(())
     }
 
-    async fn hear(
+    async fn query_outcome(
         self: Arc<Self>,
         node: Arc<Node>,
-        by: u16,
+        claimant: u16,
         command: v1::CommandRef,
         index: u64,
     ) -> Result<NodeOutcome, Failure> {
-        let (heard, answer) = oneshot::channel();
-        let between = (node.index, by);
-        if self.questions.add(between, Waiting { command, index, heard }) {
+        let (respond, answer) = oneshot::channel();
+        let pair = (node.index, claimant);
+        if self.questions.add(pair, OutcomeQuery { command, index, respond }) {
             let inner = self.clone();
-            tokio::spawn(async move { inner.ask_on(node, between).await });
+            tokio::spawn(async move { inner.send_queued_queries(node, pair).await });
         }
-        let ended = |_| Failure::Unanswered(Error::new(Code::Internal, "asking for an outcome was aborted"));
-        answer.await.map_err(ended)?
+        let aborted = |_| Failure::Unanswered(Error::new(Code::Internal, "asking for an outcome was aborted"));
+        answer.await.map_err(aborted)?
     }
 
-    /// Asks one node until there are no questions left for it.
-    async fn ask_on(&self, node: Arc<Node>, between: NodePair) {
+    /// Sends the queued queries to one node until none are left for it.
+    async fn send_queued_queries(&self, node: Arc<Node>, pair: NodePair) {
         loop {
-            let mut waiting = self.questions.next(between);
-            let Some(min_index) = waiting.iter().map(|one| one.index).max() else {
+            let mut waiting = self.questions.next(pair);
+            let Some(min_index) = waiting.iter().map(|query| query.index).max() else {
                 return;
             };
             let request = Kind::Outcomes(v1::OutcomesRequest {
-                commands: waiting.iter().map(|one| one.command.clone()).collect(),
+                commands: waiting.iter().map(|query| query.command.clone()).collect(),
                 min_index,
             });
             let answer = ask::<v1::OutcomesReply>(node.clone(), encode(request), self.net.options.request_timeout);
@@ -187,31 +189,31 @@ impl Inner {
                 biased;
                 answer = answer => answer,
                 // Other nodes have confirmed them all. Dropping the request marks this node as slow.
-                () = given_up(&mut waiting) => continue,
+                () = wait_until_abandoned(&mut waiting) => continue,
             };
             let mut answer = answer.map(|reply| (reply.outcomes.into_iter(), reply.state_index));
-            for one in waiting {
-                let heard = match &mut answer {
-                    Ok((outcomes, at)) => Ok((outcomes.next().unwrap_or_default(), *at)),
+            for query in waiting {
+                let outcome = match &mut answer {
+                    Ok((outcomes, state_index)) => Ok((outcomes.next().unwrap_or_default(), *state_index)),
                     Err(failure) => Err(failure.clone()),
                 };
                 // The caller may have given up.
-                let _ = one.heard.send(heard);
+                let _ = query.respond.send(outcome);
             }
         }
     }
 }
 
-async fn given_up(waiting: &mut [Waiting]) {
-    for one in waiting {
-        one.heard.closed().await;
+async fn wait_until_abandoned(waiting: &mut [OutcomeQuery]) {
+    for query in waiting {
+        query.respond.closed().await;
     }
 }
 
-fn contrary(heard: &v1::RecordedOutcome, at: u64) -> Failure {
-    let what = match &heard.outcome {
-        None => format!("has nothing recorded of it up to log index {at}"),
-        Some(outcome) => format!("has recorded another outcome of it, at log index {}", outcome.index),
+fn contradiction(recorded: &v1::RecordedOutcome, state_index: u64) -> Failure {
+    let message = match &recorded.outcome {
+        None => format!("has no record of it up to log index {state_index}"),
+        Some(outcome) => format!("has recorded a different outcome for it, at log index {}", outcome.index),
     };
-    Failure::Unanswered(Error::new(Code::OutcomeUnknown, what))
+    Failure::Unanswered(Error::new(Code::OutcomeUnknown, message))
 }

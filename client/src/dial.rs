@@ -1,6 +1,6 @@
 //! Opens QUIC connections: sockets, name resolution, TLS with its single key exchange group, the first message.
 
-use crate::error::{Error, words};
+use crate::error::{Error, sanitize};
 use crate::identity::Identity;
 use crate::limits::CERTIFICATE_SPAN;
 use bytes::Bytes;
@@ -17,21 +17,21 @@ use symbolon_wire::limits::HELLO_BYTES_MAX;
 use symbolon_wire::tls::{Leaf, client_config, self_signed};
 use symbolon_wire::{Code, v1};
 
-/// A connection is dropped when nothing is heard for this long, so that a killed node is noticed.
-const IDLE: Duration = Duration::from_secs(10);
+/// The idle timeout: a connection is closed when nothing is received for this long, so that a killed node is noticed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a connection sends a keep-alive.
-const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// Streams that a node may open to the client: only its first message needs one.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+/// The number of streams that a node may open to the client. Only its first message needs one.
 const NODE_STREAMS_MAX: u32 = 1;
 
-/// TLS alerts travel in QUIC error codes from here on (RFC 9001, 4.8).
+/// The range of QUIC error codes that carry TLS alerts (RFC 9001, 4.8).
 const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
-/// `certificate_expired` (RFC 8446), also for one that is not valid yet.
+/// The TLS alert `certificate_expired` (RFC 8446), which is also sent for a certificate that is not valid yet.
 const CERTIFICATE_EXPIRED: u64 = 0x100 + 45;
-/// `no_application_protocol` (RFC 7301).
+/// The TLS alert `no_application_protocol` (RFC 7301).
 const NO_APPLICATION_PROTOCOL: u64 = 0x100 + 120;
 
-/// Why no connection came about.
+/// The reason why a connection could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("{host} does not resolve: {why}")]
@@ -50,9 +50,9 @@ pub(crate) enum DialError {
     Clock { host: String },
     #[error("{host} speaks no protocol that this build speaks")]
     Protocol { host: String },
-    #[error("{waits}")]
-    Sealed { waits: String },
-    #[error("it admits operators only, and this is no operator's key")]
+    #[error("{description}")]
+    Sealed { description: String },
+    #[error("it admits operators only, and this key does not belong to an operator")]
     NoOperator,
     #[error("{host}: its first message {why}")]
     Hello { host: String, why: String },
@@ -74,27 +74,27 @@ impl DialError {
     }
 
     pub(crate) fn into_error(self, node: u16) -> Error {
-        let what = match self.code() {
+        let problem = match self.code() {
             Code::NotTheNode => "could not prove who it is",
             Code::Sealed => "is sealed",
             Code::UnknownKey => "does not know this key",
             _ => "cannot be reached",
         };
-        Error::new(self.code(), format!("node {node} {what}")).because(self.to_string())
+        Error::new(self.code(), format!("node {node} {problem}")).because(self.to_string())
     }
 }
 
 /// A connection after its handshake, with the node's first message, which is not checked yet.
-pub(crate) struct Dialled {
+pub(crate) struct UnverifiedConnection {
     pub(crate) connection: quinn::Connection,
     pub(crate) tls_key: VerifyingKey,
     pub(crate) hello: v1::Hello,
 }
 
-/// One UDP socket per address family, opened when it is first needed.
+/// Opens QUIC connections. It has one UDP socket per address family, which is opened when it is first needed.
 #[derive(Debug)]
 pub(crate) struct Dialer {
-    /// The protocol that its connections speak.
+    /// The ALPN protocol of the connections.
     protocol: &'static [u8],
     v4: OnceLock<quinn::Endpoint>,
     v6: OnceLock<quinn::Endpoint>,
@@ -102,12 +102,12 @@ pub(crate) struct Dialer {
 
 impl Default for Dialer {
     fn default() -> Self {
-        Self::speaking(ALPN_CLIENT)
+        Self::with_protocol(ALPN_CLIENT)
     }
 }
 
 impl Dialer {
-    pub(crate) fn speaking(protocol: &'static [u8]) -> Self {
+    pub(crate) fn with_protocol(protocol: &'static [u8]) -> Self {
         Self {
             protocol,
             v4: OnceLock::new(),
@@ -124,7 +124,7 @@ impl Dialer {
         identity: &Identity,
         expected: Option<VerifyingKey>,
         within: Duration,
-    ) -> Result<Dialled, DialError> {
+    ) -> Result<UnverifiedConnection, DialError> {
         let silent = || DialError::Silent {
             host: host.to_owned(),
             within_ms: within.as_millis(),
@@ -140,7 +140,7 @@ impl Dialer {
         identity: &Identity,
         expected: Option<VerifyingKey>,
         within: Duration,
-    ) -> Result<Dialled, DialError> {
+    ) -> Result<UnverifiedConnection, DialError> {
         let unresolved = |why: String| DialError::Resolve {
             host: host.to_owned(),
             why,
@@ -150,12 +150,12 @@ impl Dialer {
             .map_err(|error| unresolved(error.to_string()))?;
         let addresses: Vec<SocketAddr> = addresses.collect();
         // A silent address must leave time for the next one.
-        let each = within / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
+        let per_address = within / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
         let config = quic_config(identity, expected, self.protocol)?;
-        let mut last = unresolved("it has no address".to_owned());
+        let mut last_error = unresolved("it has no address".to_owned());
         for address in addresses {
             let connecting = self.connect_one(host, address, server_name, config.clone());
-            last = match tokio::time::timeout(each, connecting).await {
+            last_error = match tokio::time::timeout(per_address, connecting).await {
                 Ok(Ok(dialled)) => return Ok(dialled),
                 Ok(Err(error)) => error,
                 Err(_) => DialError::Silent {
@@ -164,7 +164,7 @@ impl Dialer {
                 },
             };
         }
-        Err(last)
+        Err(last_error)
     }
 
     async fn connect_one(
@@ -173,7 +173,7 @@ impl Dialer {
         address: SocketAddr,
         server_name: &str,
         config: quinn::ClientConfig,
-    ) -> Result<Dialled, DialError> {
+    ) -> Result<UnverifiedConnection, DialError> {
         let lost = |why: String| DialError::Lost {
             host: host.to_owned(),
             why,
@@ -185,7 +185,7 @@ impl Dialer {
             host: host.to_owned(),
             why,
         })?;
-        let bad = |why: String| DialError::Hello {
+        let invalid_hello = |why: String| DialError::Hello {
             host: host.to_owned(),
             why,
         };
@@ -194,11 +194,11 @@ impl Dialer {
             .await
             .map_err(|error| handshake_error(host, &error))?;
         let hello = stream.read_to_end(HELLO_BYTES_MAX).await.map_err(|error| match error {
-            quinn::ReadToEndError::TooLong => bad(format!("is longer than {HELLO_BYTES_MAX} bytes")),
+            quinn::ReadToEndError::TooLong => invalid_hello(format!("is longer than {HELLO_BYTES_MAX} bytes")),
             quinn::ReadToEndError::Read(error) => lost(error.to_string()),
         })?;
-        let hello = decode(Bytes::from(hello), HELLO_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
-        Ok(Dialled {
+        let hello = decode(Bytes::from(hello), HELLO_BYTES_MAX).map_err(|error| invalid_hello(error.to_string()))?;
+        Ok(UnverifiedConnection {
             connection,
             tls_key,
             hello,
@@ -222,9 +222,9 @@ impl Dialer {
 pub(crate) fn handshake_error(host: &str, error: &ConnectionError) -> DialError {
     let host = host.to_owned();
     if let ConnectionError::ApplicationClosed(close) = error {
-        let reason = words(&String::from_utf8_lossy(&close.reason));
+        let reason = sanitize(&String::from_utf8_lossy(&close.reason));
         match u32::try_from(u64::from(close.error_code)) {
-            Ok(CLOSED_SEALED) => return DialError::Sealed { waits: reason },
+            Ok(CLOSED_SEALED) => return DialError::Sealed { description: reason },
             Ok(CLOSED_NO_OPERATOR) => return DialError::NoOperator,
             _ => {}
         }
@@ -249,7 +249,7 @@ pub(crate) fn handshake_error(host: &str, error: &ConnectionError) -> DialError 
 }
 
 impl Identity {
-    /// A self-signed certificate with this identity's key, for TLS.
+    /// Returns a self-signed TLS certificate with this identity's key.
     ///
     /// # Errors
     /// [`Code::Internal`] if the library fails.
@@ -264,14 +264,14 @@ impl Identity {
     }
 }
 
-/// Seconds since 1970.
+/// Returns the current time in seconds since 1970.
 fn now_s() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs())
 }
 
-/// The key of the node's certificate. The handshake has checked that the roster's key issued the certificate.
+/// Returns the key of the node's certificate. The handshake has checked that the roster's key issued the certificate.
 fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
     let chain = connection
         .peer_identity()
@@ -280,25 +280,26 @@ fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
         .as_ref()
         .and_then(|chain| chain.first())
         .ok_or("no certificate was shown")?;
-    Leaf::parse(leaf).map(|leaf| leaf.key).map_err(|why| why.to_string())
+    Leaf::parse(leaf).map(|leaf| leaf.key).map_err(|error| error.to_string())
 }
 
-/// Makes a new certificate for each connection, so that no client runs longer than its certificate is valid.
+/// Builds the QUIC configuration, with a new certificate for each connection, so that no client runs longer than its
+/// certificate is valid.
 fn quic_config(
     identity: &Identity,
     expected: Option<VerifyingKey>,
     protocol: &[u8],
 ) -> Result<quinn::ClientConfig, DialError> {
-    let refused = |why: String| DialError::Configuration { why };
-    let shown = identity.certificate().map_err(|error| refused(error.message.clone()))?;
-    let tls = client_config(shown, protocol, expected, Arc::new(AwsLc)).map_err(|error| refused(error.to_string()))?;
-    let quic = QuicClientConfig::try_from(tls).map_err(|error| refused(error.to_string()))?;
+    let config_error = |why: String| DialError::Configuration { why };
+    let certificate = identity.certificate().map_err(|error| config_error(error.message.clone()))?;
+    let tls = client_config(certificate, protocol, expected, Arc::new(AwsLc)).map_err(|error| config_error(error.to_string()))?;
+    let quic = QuicClientConfig::try_from(tls).map_err(|error| config_error(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(quic));
     let mut transport = TransportConfig::default();
-    let idle = IdleTimeout::try_from(IDLE).map_err(|error| refused(error.to_string()))?;
+    let idle = IdleTimeout::try_from(IDLE_TIMEOUT).map_err(|error| config_error(error.to_string()))?;
     transport
         .max_idle_timeout(Some(idle))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
         .max_concurrent_uni_streams(VarInt::from_u32(NODE_STREAMS_MAX))
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None);

@@ -10,56 +10,56 @@ use symbolon_crypto::Hash;
 use symbolon_wire::Code;
 
 const SCHEME: &str = "symbolon://";
-const GENESIS: &str = "genesis=";
+const GENESIS_PARAMETER: &str = "genesis=";
 
-/// Longest DNS name, bytes (RFC 1035, 2.3.4).
+/// The maximum length of a DNS name, in bytes (RFC 1035, 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
 
-/// Why a text is not a cluster address.
+/// The reason why a text is not a valid cluster address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadEndpoint {
-    /// Another scheme.
+    /// The scheme is not `symbolon://`.
     #[error("an address begins with '{SCHEME}'")]
     Scheme,
-    /// No hash.
+    /// The genesis hash is missing.
     #[error("the address has no '?genesis=<64 hex>': without the hash of its genesis no cluster is trusted")]
     NoGenesis,
-    /// A query other than the hash.
-    #[error("the address has more than '?genesis=<64 hex>' behind its hosts")]
+    /// The query contains more than the genesis hash.
+    #[error("the address has more than '?genesis=<64 hex>' after its hosts")]
     Query,
-    /// Not 32 bytes in lower-case hex.
+    /// The genesis hash is not 32 bytes in lower-case hex.
     #[error("the genesis hash is not 64 lower-case hex digits")]
     Genesis,
-    /// No hosts, or too many.
+    /// The address has no hosts, or too many.
     #[error("the address has {found} hosts; 1 to {HOSTS_MAX} are possible")]
     Hosts {
-        /// How many.
+        /// The number of hosts in the address.
         found: usize,
     },
-    /// Neither a name nor an IP address.
+    /// A host is neither a DNS name nor an IP address.
     #[error("'{host}' is neither a name in lower case nor an IP address (IPv6 in brackets)")]
     Host {
-        /// As written.
+        /// The host as it was written.
         host: String,
     },
-    /// No port from 1 to 65535.
+    /// A host has no port from 1 to 65535.
     #[error("'{host}' has no port from 1 to 65535")]
     Port {
-        /// As written.
+        /// The host as it was written.
         host: String,
     },
-    /// The same host twice.
-    #[error("'{host}' stands twice")]
+    /// A host appears twice.
+    #[error("'{host}' appears twice")]
     Twice {
-        /// As written.
+        /// The host as it was written.
         host: String,
     },
 }
 
 impl From<BadEndpoint> for Error {
-    fn from(bad: BadEndpoint) -> Self {
-        Self::new(Code::Local, bad.to_string())
-            .next("use the address that `symbolon init check` prints of the genesis roster")
+    fn from(error: BadEndpoint) -> Self {
+        Self::new(Code::Local, error.to_string())
+            .next("use the address that `symbolon init check` prints for the genesis roster")
     }
 }
 
@@ -78,7 +78,7 @@ impl Endpoint {
     pub fn parse(text: &str) -> Result<Self, BadEndpoint> {
         let rest = text.strip_prefix(SCHEME).ok_or(BadEndpoint::Scheme)?;
         let (hosts, query) = rest.split_once('?').ok_or(BadEndpoint::NoGenesis)?;
-        let hash = query.strip_prefix(GENESIS).ok_or(BadEndpoint::NoGenesis)?;
+        let hash = query.strip_prefix(GENESIS_PARAMETER).ok_or(BadEndpoint::NoGenesis)?;
         if hash.contains(['&', '#', '?', ';']) {
             return Err(BadEndpoint::Query);
         }
@@ -104,19 +104,19 @@ impl Endpoint {
         Ok(Self { hosts: parsed, genesis })
     }
 
-    /// The address of the cluster with this genesis hash, at these hosts (`host:port`).
+    /// Creates the address of the cluster with this genesis hash, at these hosts (`host:port`).
     #[must_use]
     pub fn new(hosts: Vec<String>, genesis: Hash) -> Self {
         Self { hosts, genesis }
     }
 
-    /// Its `host:port`s, in the order written.
+    /// Returns the hosts as `host:port`, in the order in which they were written.
     #[must_use]
     pub fn hosts(&self) -> &[String] {
         &self.hosts
     }
 
-    /// The pinned hash of the genesis roster.
+    /// Returns the pinned hash of the genesis roster.
     #[must_use]
     pub fn genesis(&self) -> &Hash {
         &self.genesis
@@ -159,7 +159,7 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{SCHEME}{}?{GENESIS}{}",
+            "{SCHEME}{}?{GENESIS_PARAMETER}{}",
             self.hosts.join(","),
             hex::encode(self.genesis)
         )

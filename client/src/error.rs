@@ -1,5 +1,5 @@
-//! What went wrong, why, and what next: one error for every call, with a stable code, the reasons as given, and the
-//! parties at fault with the evidence.
+//! The error type of every call. It says what went wrong, why, and what to do next: it has a stable code, the reasons
+//! as they were given, and the parties at fault with the evidence.
 
 use crate::limits::{NODE_LINES_MAX, NODE_TEXT_BYTES_MAX};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl fmt::Display for Who {
     }
 }
 
-/// What was done wrong.
+/// A kind of misbehaviour by a node or by the author of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Misdeed {
     /// Certificate, boot statement or roster do not match or do not verify.
@@ -36,31 +36,31 @@ pub enum Misdeed {
     /// The frame does not decode, or answers another question.
     #[error("sent an invalid answer")]
     NotAnAnswer,
-    /// A reply without a fragment, or a field of the wrong form.
-    #[error("sent a reply of the wrong form")]
+    /// The reply has no fragment, or a malformed field.
+    #[error("sent a malformed reply")]
     ReplyForm,
     /// The reply is not signed for this client and this request.
     #[error("sent a reply that it has not signed for this client and this request")]
     ReplySignature,
-    /// The fragment is not the one whose hash it signed.
+    /// The fragment is not the one whose hash the node signed.
     #[error("sent another fragment than the one that it signed")]
     FragmentHash,
     /// The fragment does not fit its commitment.
     #[error("sent a wrong fragment")]
     WrongFragment,
-    /// The body is not the one whose record hash it signed.
+    /// The body is not the one whose record hash the node signed.
     #[error("sent another ciphertext, header or commitments than those of the record that it signed")]
     WrongBody,
-    /// It answered from a state older than asked for.
+    /// The node answered from an older state than the request required.
     #[error("answered from an older state than it was asked for")]
     StaleReply,
-    /// Its history contradicts another node's.
+    /// The node's history contradicts another node's.
     #[error("shows another history than others")]
     OtherHistory,
-    /// It confirmed a write that is not the one that was sent.
-    #[error("confirmed another write than the one that was sent")]
+    /// The node confirmed a different write than the one that was sent.
+    #[error("confirmed a different write than the one that was sent")]
     WrongOutcome,
-    /// Its audit log does not verify.
+    /// The node's audit log does not verify.
     #[error("keeps an audit log that does not verify")]
     BrokenAudit,
     /// The author's fragments fit their commitments but not the key.
@@ -88,9 +88,9 @@ pub struct Evidence {
 /// A party at fault, and what it did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Culprit {
-    /// Who.
+    /// The node or author at fault.
     pub who: Who,
-    /// What was done.
+    /// The kind of misbehaviour.
     pub what: Misdeed,
     /// The evidence; empty if only this connection saw it.
     pub evidence: Vec<Evidence>,
@@ -107,26 +107,26 @@ impl fmt::Display for Culprit {
 pub struct Report {
     /// The code of the error catalogue; it determines the exit code.
     pub code: Code,
-    /// What went wrong.
+    /// The description of what went wrong.
     pub message: String,
-    /// Why, one reason per line.
+    /// The reasons, one per line.
     pub because: Vec<String>,
-    /// What to do next.
+    /// The advice on what to do next.
     pub next: Option<String>,
-    /// Where the decision is recorded: the node, and the index in its audit log.
+    /// The location of the decision's audit entry: the node, and the index in its audit log.
     pub audit: Option<(u16, u64)>,
-    /// Who is at fault.
+    /// The parties at fault.
     pub culprits: Vec<Culprit>,
     /// With [`Code::OutcomeUnknown`]: the encoded command. The same bytes may be sent again.
     pub unknown_outcome_command: Option<Bytes>,
 }
 
-/// Why a call failed. Displays as a whole message: what, because, next, proof.
+/// The error of a failed call. It displays as a complete message, with the lines `because`, `next` and `proof`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error(Box<Report>);
 
 impl Error {
-    /// An error without reasons yet.
+    /// Creates an error without reasons.
     #[must_use]
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self(Box::new(Report {
@@ -147,7 +147,7 @@ impl Error {
         self
     }
 
-    /// Says what to do next.
+    /// Sets the advice on what to do next.
     #[must_use]
     pub fn next(mut self, next: impl Into<String>) -> Self {
         self.0.next = Some(next.into());
@@ -161,7 +161,7 @@ impl Error {
         self
     }
 
-    /// An error that blames a node, without evidence that others could check.
+    /// Creates an error that blames a node, without evidence that others could check.
     pub(crate) fn at_fault(node: u16, what: Misdeed) -> Self {
         let code = match what {
             Misdeed::NotTheNode => Code::NotTheNode,
@@ -184,37 +184,37 @@ impl Error {
         } else {
             error.code
         };
-        Self::from_words(code, &error.message, error.because, &error.next, audit)
+        Self::from_node_text(code, &error.message, error.because, &error.next, audit)
     }
 
-    /// Converts the refusal that apply recorded for a command.
+    /// Converts the refusal that was recorded when a command was applied.
     pub(crate) fn from_outcome(outcome: v1::Outcome) -> Self {
-        Self::from_words(outcome.code, &outcome.message, outcome.because, &outcome.next, None)
+        Self::from_node_text(outcome.code, &outcome.message, outcome.because, &outcome.next, None)
     }
 
-    /// Message and reasons in one line, as a reason of another error.
+    /// Returns the message and the reasons in one line, for use as a reason in another error.
     pub fn in_one_line(&self) -> String {
         let lines = std::iter::once(&self.0.message).chain(&self.0.because);
         lines.map(String::as_str).collect::<Vec<_>>().join(": ")
     }
 
-    fn from_words(code: u32, message: &str, because: Vec<String>, next: &str, audit: Option<(u16, u64)>) -> Self {
+    fn from_node_text(code: u32, message: &str, because: Vec<String>, next: &str, audit: Option<(u16, u64)>) -> Self {
         let mut error = match Code::from_number(code) {
-            Some(code) => Self::new(code, words(message)),
-            None => Self::new(Code::Internal, words(message)).because(format!("the node gave the unknown code {code}")),
+            Some(code) => Self::new(code, sanitize(message)),
+            None => Self::new(Code::Internal, sanitize(message)).because(format!("the node gave the unknown code {code}")),
         };
         error
             .0
             .because
-            .extend(because.iter().take(NODE_LINES_MAX).map(|line| words(line)));
-        error.0.next = (!next.is_empty()).then(|| words(next));
+            .extend(because.iter().take(NODE_LINES_MAX).map(|line| sanitize(line)));
+        error.0.next = (!next.is_empty()).then(|| sanitize(next));
         error.0.audit = audit;
         error
     }
 }
 
-/// A node's text, made safe for a terminal.
-pub(crate) fn words(text: &str) -> String {
+/// Makes a node's text safe for a terminal: truncates it, and replaces control characters.
+pub(crate) fn sanitize(text: &str) -> String {
     let end = text
         .char_indices()
         .map(|(at, c)| at + c.len_utf8())

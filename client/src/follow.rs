@@ -1,5 +1,5 @@
-//! The way from the pinned genesis roster to the newest one. Signatures lead from each roster to the next, so any node may
-//! show them, also one that has not proven yet which node it is.
+//! Follows the chain of rosters from the pinned genesis roster to the newest one. Signatures lead from each roster to
+//! the next, so any node may provide them, even one that has not proven its identity yet.
 
 use std::time::Duration;
 
@@ -13,36 +13,36 @@ use symbolon_wire::v1;
 use symbolon_wire::v1::{request::Kind, response::Result as Answer};
 
 use crate::hello::pinned_roster;
-use crate::link::Linked;
+use crate::link::UnverifiedLink;
 use crate::query::encode;
 
-/// The rosters until the newest that a node shows, verified from the pinned hash.
-pub(crate) async fn follow(linked: &Linked, pinned: &Hash, within: Duration) -> Result<Rosters, String> {
+/// Fetches the rosters up to the newest one that a node shows, and verifies them from the pinned hash.
+pub(crate) async fn follow(linked: &UnverifiedLink, pinned: &Hash, within: Duration) -> Result<Rosters, String> {
     let hello = &linked.hello;
-    let genesis = pinned_roster(hello, pinned).map_err(|why| why.to_string())?;
+    let genesis = pinned_roster(hello, pinned).map_err(|error| error.to_string())?;
     let mut rosters = Rosters::since(genesis);
-    let shown = hello.rosters.last().map(|roster| roster_hash(&roster.body));
-    let way = async {
-        while rosters.all().all(|roster| Some(roster.hash) != shown) {
+    let newest_hash = hello.rosters.last().map(|roster| roster_hash(&roster.body));
+    let fetch_steps = async {
+        while rosters.all().all(|roster| Some(roster.hash) != newest_hash) {
             let steps = steps_after(linked, rosters.newest().version).await?;
             if steps.is_empty() {
-                return Err("it shows a later roster, and not how that came about".to_owned());
+                return Err("it shows a later roster, but not the signed steps that lead to it".to_owned());
             }
             for step in &steps {
-                rosters.follow(step, &AwsLc).map_err(|why| why.to_string())?;
+                rosters.follow(step, &AwsLc).map_err(|error| error.to_string())?;
             }
         }
         Ok(())
     };
-    let followed = tokio::time::timeout(within, way).await;
+    let followed = tokio::time::timeout(within, fetch_steps).await;
     followed.map_err(|_| format!("it does not show its rosters within {} ms", within.as_millis()))??;
     Ok(rosters)
 }
 
-async fn steps_after(linked: &Linked, version: u64) -> Result<Vec<v1::RosterStep>, String> {
+async fn steps_after(linked: &UnverifiedLink, version: u64) -> Result<Vec<v1::RosterStep>, String> {
     let request = encode(Kind::Rosters(v1::RostersRequest { after: version }));
     let frame = linked.link.exchange(request, RESPONSE_BYTES_MAX).await;
-    let (response, _) = decode_response(frame.map_err(|why| why.to_string())?).map_err(|why| why.to_string())?;
+    let (response, _) = decode_response(frame.map_err(|error| error.to_string())?).map_err(|why| why.to_string())?;
     match response.result {
         Some(Answer::Rosters(reply)) => Ok(reply.steps),
         Some(Answer::Error(error)) => Err(error.message),

@@ -1,5 +1,5 @@
-//! The node's first message on a connection: roster chain and boot statement (docs/specs/release.md). These checks
-//! decide whether the other end is the node that the roster names.
+//! Verifies the node's first message on a connection, which holds the roster chain and the boot statement
+//! (docs/specs/release.md). These checks decide whether the other end is the node that the roster names.
 
 use crate::error::{Error, Misdeed};
 use bytes::Bytes;
@@ -12,16 +12,16 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{Signer, roster_hash};
 use symbolon_wire::{Message, PROTOCOL, v1};
 
-/// Why a first message is refused.
+/// The reason why a node's first message is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadHello {
-    /// Another protocol.
+    /// The node speaks another protocol version.
     #[error("it speaks protocol {found}; this build speaks {PROTOCOL}")]
     Protocol {
-        /// What it says.
+        /// The protocol version that the node names.
         found: u32,
     },
-    /// No roster.
+    /// The message contains no roster.
     #[error("it shows no roster")]
     NoRoster,
     /// The roster does not verify.
@@ -30,16 +30,16 @@ pub enum BadHello {
     /// The roster is another cluster's, or an earlier one than the client knows.
     #[error("it shows roster {found}, not the one of this cluster")]
     OtherRoster {
-        /// Its hash, hex.
+        /// The hash of the node's roster, in hex.
         found: String,
     },
-    /// Another roster after genesis than the newest that this client knows.
+    /// The node shows a roster after genesis that is not the newest one that this client knows.
     #[error("the cluster's nodes have changed: it shows {count} other roster after genesis")]
     LaterRosters {
-        /// How many.
+        /// The number of rosters after genesis in the message.
         count: usize,
     },
-    /// No boot statement, or an invalid one.
+    /// The boot statement is missing or invalid.
     #[error(transparent)]
     Boot(#[from] BadBoot),
     /// The statement's TLS key is not the connection's.
@@ -48,26 +48,26 @@ pub enum BadHello {
     /// The node has shown a later boot before: the statement is a replay, or the node is an old copy.
     #[error("it shows boot {found}; boot {seen} was seen before")]
     OlderBoot {
-        /// What it shows.
+        /// The boot counter that the node shows.
         found: u64,
-        /// The highest seen.
+        /// The highest boot counter seen from this node.
         seen: u64,
     },
 }
 
-/// Why a boot statement is refused.
+/// The reason why a boot statement is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadBoot {
-    /// There is none.
+    /// There is no boot statement.
     #[error("the boot statement is missing")]
     Missing,
-    /// It belongs to another node.
+    /// The statement belongs to another node.
     #[error("the boot statement is that of node {found}")]
     OtherNode {
-        /// The node that it names.
+        /// The node that the statement names.
         found: u32,
     },
-    /// Made under another roster.
+    /// The statement was made under another roster.
     #[error("the boot statement is of another roster")]
     OtherRoster,
     /// A field of the wrong length.
@@ -76,10 +76,10 @@ pub enum BadBoot {
     /// A key that does not parse.
     #[error("the {which} key of the boot statement does not parse")]
     Key {
-        /// "signing", "TLS" or "checkpoint".
+        /// The kind of key: "signing", "TLS" or "checkpoint".
         which: &'static str,
     },
-    /// Not signed by the identity key that the roster names.
+    /// The statement is not signed by the identity key that the roster names.
     #[error("the boot statement is not signed by the identity key that the roster names")]
     Signature,
     /// The feature level is not signed by the boot's signing key.
@@ -92,18 +92,18 @@ pub enum BadBoot {
 pub struct Boot {
     /// Cluster, node and boot counter of the signer.
     pub signer: Signer,
-    /// Signs replies and heads.
+    /// The key that signs replies and heads.
     pub signing_key: VerifyingKey,
-    /// The TLS key of its connections.
+    /// The TLS key of the boot's connections.
     pub tls_key: VerifyingKey,
-    /// Signs checkpoints.
+    /// The key that signs checkpoints.
     pub checkpoint_key: Ed25519VerifyingKey,
     /// The encoded statement, as evidence for others.
     pub statement: Bytes,
 }
 
 impl Boot {
-    /// As [`Boot::verify`], under whichever of these rosters the statement was made.
+    /// Does the same as [`Boot::verify`], under whichever of these rosters the statement was made.
     pub(crate) fn verify_under(rosters: &Rosters, node: u16, statement: &v1::BootKeys) -> Result<Self, BadBoot> {
         let roster = rosters.of_hash(&statement.roster_hash).ok_or(BadBoot::OtherRoster)?;
         Self::verify(roster, node, statement)
@@ -158,7 +158,7 @@ impl Boot {
     }
 }
 
-/// The genesis roster of a first message, verified against the pinned hash.
+/// Returns the genesis roster of a first message, after verifying it against the pinned hash.
 ///
 /// # Errors
 /// [`BadHello`].
@@ -193,10 +193,10 @@ pub(crate) fn verify(
     if boot.tls_key != *tls_key {
         return Err(BadHello::TlsKey);
     }
-    let older = boot.signer.boot_counter < seen;
+    let is_older_boot = boot.signer.boot_counter < seen;
     #[cfg(feature = "sabotage")]
-    let older = older && !symbolon_sabotage::Bug::OlderBootBelieved.on();
-    if older {
+    let is_older_boot = is_older_boot && !symbolon_sabotage::Bug::OlderBootBelieved.on();
+    if is_older_boot {
         return Err(BadHello::OlderBoot {
             found: boot.signer.boot_counter,
             seen,
@@ -205,7 +205,7 @@ pub(crate) fn verify(
     Ok(boot)
 }
 
-/// Genesis and the rosters after it.
+/// Checks the protocol version, and returns the genesis roster and the later rosters of a first message.
 fn rosters(hello: &v1::Hello) -> Result<(&v1::Roster, &[v1::Roster]), BadHello> {
     if hello.protocol != PROTOCOL {
         return Err(BadHello::Protocol { found: hello.protocol });
@@ -213,7 +213,7 @@ fn rosters(hello: &v1::Hello) -> Result<(&v1::Roster, &[v1::Roster]), BadHello> 
     hello.rosters.split_first().ok_or(BadHello::NoRoster)
 }
 
-/// The error that a caller sees.
-pub(crate) fn refused(node: u16, why: &BadHello) -> Error {
-    Error::at_fault(node, Misdeed::NotTheNode).because(why.to_string())
+/// Converts a rejected first message into an error that blames the node.
+pub(crate) fn to_error(node: u16, reason: &BadHello) -> Error {
+    Error::at_fault(node, Misdeed::NotTheNode).because(reason.to_string())
 }

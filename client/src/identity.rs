@@ -1,5 +1,5 @@
-//! Who a client is: a principal with a registered P-256 key, kept in a file that its owner and perhaps its
-//! group may read.
+//! A client's identity: a principal with a registered P-256 key. It is stored in a file that only its owner, and
+//! perhaps its group, may read.
 //!
 //! ```toml
 //! version = 1
@@ -44,76 +44,76 @@ const FILE_VERSION: u32 = 1;
 
 const PEM_LABEL: &str = "PRIVATE KEY";
 
-/// The name of all jobs, until a node says what the token says.
-const JOB: &str = "spiffe://symbolon.invalid/job";
+/// The placeholder name of every job, until a node reports the name from the job's OIDC token.
+const JOB_NAME: &str = "spiffe://symbolon.invalid/job";
 
-/// An identity file cannot be used.
+/// The reason why an identity file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// Its key has a passphrase, and none was given or a wrong one.
+    /// The key is protected by a passphrase, and the passphrase is missing or wrong.
     #[error("{} opens only with its passphrase", path.display())]
     Locked {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
     },
     /// Reading or writing failed.
     #[error("{} cannot be {doing}: {source}", path.display())]
     Io {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// "read" or "written".
+        /// The operation that failed: "read" or "written".
         doing: &'static str,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Not a regular file.
+    /// The path is neither a regular file nor a pipe.
     #[error("{} is neither a file nor a pipe", path.display())]
     NotAFile {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
     },
-    /// Others may read or write it.
+    /// Other users may read or write the file.
     #[error("{} may be read or written by others (mode {mode:04o})", path.display())]
     OpenToOthers {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// Larger than any identity.
+    /// The file is larger than any identity.
     #[error("{} has {bytes} bytes; an identity has at most {IDENTITY_FILE_BYTES_MAX}", path.display())]
     TooLarge {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// Its length.
+        /// The size of the file.
         bytes: u64,
     },
-    /// It exists and is not to be overwritten.
+    /// The file exists and must not be overwritten.
     #[error("{} exists already", path.display())]
     Exists {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
     },
-    /// Not TOML, or a missing or unknown key. The message shows nothing of the content.
+    /// The file is not TOML, or has a missing or unknown key. The message shows nothing of the content.
     #[error("{} is not an identity file: keys version, principal, name, client_secret and key are needed, no others", path.display())]
     Form {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
     },
     /// A version that this build does not know.
-    #[error("{} is of version {found}; this build knows version {FILE_VERSION}", path.display())]
+    #[error("{} has version {found}; this build knows version {FILE_VERSION}", path.display())]
     Version {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// What it says.
+        /// The version that the file names.
         found: u32,
     },
     /// A field that does not parse. The message shows nothing of its content.
-    #[error("{}: '{field}' does not have its form", path.display())]
+    #[error("{}: '{field}' is malformed", path.display())]
     Field {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// Which.
+        /// The name of the field.
         field: &'static str,
     },
     /// The key does not work.
@@ -142,10 +142,10 @@ impl From<IdentityError> for Error {
             } if source.kind() == io::ErrorKind::NotFound => Some("symbolon identity new".to_owned()),
             _ => None,
         };
-        let told = Self::new(Code::Local, error.to_string());
+        let converted = Self::new(Code::Local, error.to_string());
         match next {
-            Some(next) => told.next(next),
-            None => told,
+            Some(next) => converted.next(next),
+            None => converted,
         }
     }
 }
@@ -153,7 +153,7 @@ impl From<IdentityError> for Error {
 /// Whether [`Identity::save`] may replace a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overwrite {
-    /// It must not exist.
+    /// The file must not exist.
     Never,
     /// An existing file is replaced atomically.
     Replace,
@@ -168,13 +168,13 @@ pub struct Identity {
     fingerprint: Hash,
     client_secret: Secret<32>,
     hedge: Hedge,
-    /// Where a job gets the tokens with which it logs in; its key is registered nowhere.
+    /// The source of the OIDC tokens with which a job logs in. A job's key is not registered anywhere.
     tokens: Option<Arc<dyn Tokens>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FileForm {
+struct IdentityFile {
     version: u32,
     principal: String,
     name: String,
@@ -182,7 +182,7 @@ struct FileForm {
     key: String,
 }
 
-impl Drop for FileForm {
+impl Drop for IdentityFile {
     fn drop(&mut self) {
         self.client_secret.zeroize();
         self.key.zeroize();
@@ -207,17 +207,18 @@ impl Identity {
         }
     }
 
-    /// A job that logs in with its platform's tokens ([`crate::tokens::of_this_job`]). Its key lives as long as this
-    /// process.
+    /// Creates the identity of a job that logs in with OIDC tokens ([`crate::tokens::of_this_job`]). Its key lives as
+    /// long as this process.
     ///
     /// # Errors
     /// [`IdentityError::Key`] if no key can be made.
     pub fn of_job(tokens: Arc<dyn Tokens>, rng: &mut (impl CryptoRng + ?Sized)) -> Result<Self, IdentityError> {
-        let identity = Self::generate(JOB, rng).map_err(|_| IdentityError::Key)?;
+        let identity = Self::generate(JOB_NAME, rng).map_err(|_| IdentityError::Key)?;
         Ok(identity.with_tokens(tokens))
     }
 
-    /// Shows its platform's token beside its key, as a second factor: policies see it as `context.platform`.
+    /// Makes the identity present an OIDC token in addition to its key, as a second factor. Policies see the token as
+    /// `context.platform`.
     #[must_use]
     pub fn with_tokens(self, tokens: Arc<dyn Tokens>) -> Self {
         Self {
@@ -226,22 +227,22 @@ impl Identity {
         }
     }
 
-    /// The same key under another id: the one that is registered for its name.
+    /// Returns the same identity with another principal id: the id that is registered for its name.
     #[must_use]
     pub fn registered_as(self, principal: PrincipalId) -> Self {
         Self { principal, ..self }
     }
 
-    /// The identity of an invitation.
+    /// Creates the identity that an invitation contains.
     pub(crate) fn invited(principal: PrincipalId, name: SpiffeId, key: SigningKey) -> Option<Self> {
         // It writes no value, so its client secret hedges nothing.
         Self::assemble(principal, name, key, Secret::fill(|bytes| bytes.fill(0))).ok()
     }
 
-    /// An identity with this key, for simulations.
+    /// Creates an identity with this key, for simulations.
     ///
     /// # Errors
-    /// Why name or key cannot be used.
+    /// [`IdentityError::Key`] if the name or the key cannot be used.
     #[cfg(feature = "simulation")]
     pub fn with_key(
         principal: PrincipalId,
@@ -273,7 +274,7 @@ impl Identity {
         })
     }
 
-    /// Reads an identity file. Refuses one that its group can change, or that others can read or change.
+    /// Reads an identity file. Rejects a file that its group can change, or that others can read or change.
     ///
     /// # Errors
     /// [`IdentityError`] names the defect, and never shows the file's content.
@@ -281,7 +282,8 @@ impl Identity {
         Self::unlock(path, || None)
     }
 
-    /// As [`Self::load`]. If the key has a passphrase, it calls `ask` until that gives the right one, or none.
+    /// Reads an identity file like [`Self::load`]. If the key has a passphrase, it calls `ask` until that returns the
+    /// right passphrase or `None`.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -326,21 +328,21 @@ impl Identity {
             path: path.to_owned(),
             field,
         };
-        let form: FileForm = toml::from_str(text.trim_start_matches('\u{feff}'))
+        let fields: IdentityFile = toml::from_str(text.trim_start_matches('\u{feff}'))
             .map_err(|_| IdentityError::Form { path: path.to_owned() })?;
-        if form.version != FILE_VERSION {
+        if fields.version != FILE_VERSION {
             return Err(IdentityError::Version {
                 path: path.to_owned(),
-                found: form.version,
+                found: fields.version,
             });
         }
         let mut id = [0; 16];
-        hex::decode_to_slice(&form.principal, &mut id).map_err(|_| field("principal"))?;
-        let name = SpiffeId::parse(&form.name).map_err(|_| field("name"))?;
-        let client_secret = Secret::try_fill(|bytes: &mut [u8; 32]| hex::decode_to_slice(&form.client_secret, bytes))
+        hex::decode_to_slice(&fields.principal, &mut id).map_err(|_| field("principal"))?;
+        let name = SpiffeId::parse(&fields.name).map_err(|_| field("name"))?;
+        let client_secret = Secret::try_fill(|bytes: &mut [u8; 32]| hex::decode_to_slice(&fields.client_secret, bytes))
             .map_err(|_| field("client_secret"))?;
         // Editors leave spaces at the ends of lines, which PEM does not allow.
-        let key = Zeroizing::new(form.key.lines().map(str::trim_end).collect::<Vec<_>>().join("\n"));
+        let key = Zeroizing::new(fields.key.lines().map(str::trim_end).collect::<Vec<_>>().join("\n"));
         let (label, der) = pem_rfc7468::decode_vec(key.as_bytes()).map_err(|_| field("key"))?;
         let der = SecretBytes::from_vec(der);
         let der = match label {
@@ -362,7 +364,7 @@ impl Identity {
         self.save_with(path, overwrite, None)
     }
 
-    /// As [`Self::save`]; a passphrase encrypts the key.
+    /// Writes the file like [`Self::save`], and encrypts the key if there is a passphrase.
     ///
     /// # Errors
     /// As [`Self::save`].
@@ -396,13 +398,13 @@ impl Identity {
         if overwrite == Overwrite::Never {
             return write(path).map_err(io);
         }
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(format!(".{}.new", hex::encode(rand::random::<[u8; 8]>())));
-        let beside = PathBuf::from(beside);
-        let replaced = write(&beside).and_then(|()| std::fs::rename(&beside, path));
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(format!(".{}.new", hex::encode(rand::random::<[u8; 8]>())));
+        let temporary = PathBuf::from(temporary);
+        let replaced = write(&temporary).and_then(|()| std::fs::rename(&temporary, path));
         replaced.map_err(|source| {
             // If only the renaming failed, the new file is still there.
-            let _ = std::fs::remove_file(&beside);
+            let _ = std::fs::remove_file(&temporary);
             io(source)
         })
     }
@@ -428,31 +430,31 @@ impl Identity {
         )))
     }
 
-    /// Its id.
+    /// Returns the principal's id.
     #[must_use]
     pub fn principal(&self) -> PrincipalId {
         self.principal
     }
 
-    /// Its SPIFFE ID.
+    /// Returns the principal's name, which is a SPIFFE ID.
     #[must_use]
     pub fn name(&self) -> &str {
         self.name.as_str()
     }
 
-    /// Its public key, DER SubjectPublicKeyInfo.
+    /// Returns the public key as DER SubjectPublicKeyInfo.
     #[must_use]
     pub fn spki(&self) -> &[u8] {
         self.verifying_key().spki()
     }
 
-    /// Its public key.
+    /// Returns the public key.
     #[must_use]
     pub fn verifying_key(&self) -> &VerifyingKey {
         self.key.verifying_key()
     }
 
-    /// The client key: SHA-256 of the public key.
+    /// Returns the client key, which is the SHA-256 hash of the public key.
     #[must_use]
     pub fn fingerprint(&self) -> &Hash {
         &self.fingerprint
@@ -470,7 +472,7 @@ impl Identity {
         self.signer.sign(message)
     }
 
-    /// Where its platform's tokens come from, if it is a job.
+    /// Returns the source of the identity's OIDC tokens, if it is a job.
     #[must_use]
     pub fn tokens(&self) -> Option<&Arc<dyn Tokens>> {
         self.tokens.as_ref()

@@ -1,5 +1,5 @@
-//! Invitations: an operator makes one for a machine, which exchanges it, once, for a key of its own. An invitation is one
-//! word, which holds the cluster's address, the machine's name, and a key that is good for nothing else.
+//! Invitations. An operator creates one for a machine, which exchanges it once for a key of its own. An invitation is a
+//! single word that holds the cluster's address, the machine's name, and a key that can be used for nothing else.
 //!
 //! ```text
 //! join-  base64url( 1 ‖ id[16] ‖ scalar[32] ‖ genesis[32] ‖ length of name u16 ‖ name ‖ hosts, with commas )
@@ -29,18 +29,18 @@ use crate::submit::Level;
 const PREFIX: &str = "join-";
 const VERSION: u8 = 1;
 
-/// Text that is no invitation. The message shows nothing of it.
+/// The error for a text that is not an invitation. The message shows nothing of the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid or truncated invitation: an invitation is a single word that begins with {PREFIX}")]
 pub struct BadInvitation;
 
 impl From<BadInvitation> for Error {
-    fn from(bad: BadInvitation) -> Self {
-        Self::new(Code::Local, bad.to_string()).next("copy all of it, or ask for another: symbolon agent invite")
+    fn from(error: BadInvitation) -> Self {
+        Self::new(Code::Local, error.to_string()).next("copy all of it, or ask for another: symbolon agent invite")
     }
 }
 
-/// See the module.
+/// A single-use invitation with which a machine joins a cluster and registers a key of its own.
 #[derive(Debug)]
 pub struct Invitation {
     endpoint: Endpoint,
@@ -48,41 +48,41 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// An invitation to the cluster at `endpoint` for a principal of this name. An operator has to register it.
+    /// Creates an invitation to the cluster at `endpoint` for a principal of this name. An operator has to register it.
     ///
     /// # Errors
-    /// The name is no SPIFFE ID.
+    /// [`Code::BadPath`] if the name is not a SPIFFE ID.
     pub fn new(endpoint: Endpoint, name: &str, rng: &mut (impl CryptoRng + ?Sized)) -> Result<Self, Error> {
         let identity = Identity::generate(name, rng);
-        let identity = identity.map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
+        let identity = identity.map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         Ok(Self { endpoint, identity })
     }
 
-    /// The id of its principal.
+    /// Returns the id of the invited principal.
     #[must_use]
     pub fn principal(&self) -> PrincipalId {
         self.identity.principal()
     }
 
-    /// The name of its principal.
+    /// Returns the name of the invited principal.
     #[must_use]
     pub fn name(&self) -> &str {
         self.identity.name()
     }
 
-    /// Its public key, DER SubjectPublicKeyInfo.
+    /// Returns the invitation's public key as DER SubjectPublicKeyInfo.
     #[must_use]
     pub fn spki(&self) -> &[u8] {
         self.identity.spki()
     }
 
-    /// The cluster.
+    /// Returns the address of the cluster.
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// The invitation as one word, which is a secret until it is used.
+    /// Encodes the invitation as a single word, which is a secret until it is used.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let (name, scalar) = (self.identity.name(), self.identity.key().to_scalar());
@@ -106,7 +106,7 @@ impl Invitation {
         text
     }
 
-    /// Reads an invitation.
+    /// Parses an invitation.
     ///
     /// # Errors
     /// [`BadInvitation`].
@@ -133,30 +133,31 @@ impl Invitation {
         })
     }
 
-    /// Joins the cluster with a new key, and returns the identity that has it. The invitation is used up then.
+    /// Joins the cluster with a new key, and returns the identity with that key. This uses up the invitation.
     ///
-    /// `keep` stores the identity before the cluster knows its key: a machine that loses it could not come in again.
+    /// `keep` stores the identity before the cluster knows its key, because a machine that loses the identity could not
+    /// join again.
     ///
     /// # Errors
-    /// [`Code::UnknownKey`] if the invitation was used, has ended or was withdrawn; node errors as for [`Client::get`];
-    /// the error of `keep`.
+    /// [`Code::UnknownKey`] if the invitation was used, has expired or was withdrawn; node errors as for
+    /// [`Client::get`]; the error of `keep`.
     pub async fn join(
         &self,
         options: Options,
         keep: impl FnOnce(&Identity) -> Result<(), Error>,
     ) -> Result<Arc<Identity>, Error> {
-        let fresh = Identity::generate(self.name(), &mut crate::random::rng());
-        let fresh = fresh.map_err(|bad| Error::new(Code::Internal, bad.to_string()))?;
-        let fresh = Arc::new(fresh.registered_as(self.principal()));
-        let client = Client::connect(self.endpoint.clone(), None, Arc::clone(&fresh), options.clone()).await?;
-        keep(&fresh)?;
+        let new_identity = Identity::generate(self.name(), &mut crate::random::rng());
+        let new_identity = new_identity.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
+        let new_identity = Arc::new(new_identity.registered_as(self.principal()));
+        let client = Client::connect(self.endpoint.clone(), None, Arc::clone(&new_identity), options.clone()).await?;
+        keep(&new_identity)?;
         let payload = Payload::Join(v1::JoinPrincipal {
-            key: Bytes::copy_from_slice(fresh.spki()),
+            key: Bytes::copy_from_slice(new_identity.spki()),
         });
         let mut command = client.build_command(payload, options.command_life);
         sign_command(&mut command, &self.identity)?;
         client.submit_signed(command, Level::Committed).await?;
-        Ok(fresh)
+        Ok(new_identity)
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! The client checks every answer before it uses it: the node's identity (against a roster that matches the pinned
 //! hash), its signature, the agreement of t nodes, and that the fragments give the committed key. If a fragment is
-//! wrong, the error names the node and carries its signed reply as evidence; an honest node is never blamed. The client
-//! encrypts, splits, seals and opens values itself; no node learns one (docs/specs/fragment.md, docs/specs/release.md).
+//! wrong, the error names the node and carries its signed reply as evidence. An honest node is never blamed. The client
+//! encrypts, splits, seals and opens values itself, so no node learns a value (docs/specs/fragment.md,
+//! docs/specs/release.md).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-/// Hosts in one address: more than any roster has nodes, few enough to try at once.
+/// The maximum number of hosts in one address: more than any roster has nodes, and few enough to try concurrently.
 pub const HOSTS_MAX: usize = 16;
 
-/// Largest identity file, bytes: a PKCS#8 key, two ids and a name have about 700.
+/// The maximum size of an identity file, in bytes. A PKCS#8 key, two ids and a name take about 700.
 pub const IDENTITY_FILE_BYTES_MAX: usize = 16 * 1024;
 
 /// How long the client waits for the log time of the remaining nodes once t nodes agree on it.
 pub const OTHERS_WITHIN: Duration = Duration::from_millis(250);
 
-/// Log times that differ by no more than this count as equal: nodes answer from states of about the same moment.
+/// The largest difference, in ms, at which log times count as equal. Nodes answer from states of about the same moment.
 pub const TIMES_APART_MS_MAX: u64 = 10_000;
 
 /// How long nodes may take to reach the highest state index shown before a read fails (docs/specs/release.md).
@@ -21,28 +21,30 @@ pub const FRESH_WITHIN: Duration = Duration::from_secs(2);
 /// elect a leader.
 pub const LEADERLESS_WITHIN: Duration = Duration::from_secs(8);
 
-/// Pause before a call is repeated that failed because nodes had just begun: they serve within two seconds.
-pub(crate) const BEGINS_PAUSE: Duration = Duration::from_millis(100);
+/// The pause before retrying a call that failed because nodes were still starting. They serve within two seconds.
+pub(crate) const BOOTING_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A node that said so this long ago counts as one that has just begun.
-pub(crate) const BEGINS_FOR: Duration = Duration::from_secs(1);
+/// How long a node counts as starting after it has reported that it is.
+pub(crate) const BOOTING_FOR: Duration = Duration::from_secs(1);
 
-/// Attempts at a write after version conflicts, before the caller gets the conflict: 16 writers that always collide
-/// almost certainly get through.
+/// The number of attempts at a write after version conflicts, before the caller gets the conflict. With this many, 16
+/// writers that always collide almost certainly succeed.
 pub const CONFLICT_ATTEMPTS: u32 = 16;
 
-/// New sealing sessions for one write: the cluster refuses a session that it has just accepted only in a race.
+/// The maximum number of new sealing sessions for one write. Only in a race does the cluster reject a session that it
+/// has just accepted.
 pub const SESSION_ATTEMPTS: u32 = 3;
 
 /// How long the client uses a sealing session. Nodes refuse it an hour after they applied it, by log time; the margin
 /// allows for clocks that differ.
 pub const SESSION_USED_WITHIN: Duration = Duration::from_secs(50 * 60);
 
-/// Bytes of large commands in flight at once; further commands wait. A node accepts 16 MiB on one connection, and the
-/// same bytes may go to a second node meanwhile.
+/// The maximum total size of large commands in flight, in bytes. Further commands wait. A node accepts 16 MiB on one
+/// connection, and the same bytes may go to a second node meanwhile.
 pub const COMMANDS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Commands up to this size do not count as large: even one on every stream of a connection is no burden.
+/// The size in bytes above which a command counts as large. Smaller ones are no burden, even on every stream of a
+/// connection.
 pub const COMMAND_LARGE_FROM: usize = 64 * 1024;
 
 /// Delay before a large command goes to one more node: its size alone takes a while, and each further copy that is
@@ -52,40 +54,43 @@ pub const LARGE_SPARE_DELAY: Duration = Duration::from_secs(3);
 /// How long one node may take with a large command.
 pub const LARGE_WITHIN: Duration = Duration::from_secs(15);
 
-/// Paths whose secret id and latest version are remembered; above this number, those not in use are forgotten.
+/// The maximum number of paths whose secret id and latest version are cached. Above it, the paths that are not in use
+/// are evicted.
 pub const PATHS_KNOWN_MAX: usize = 65_536;
 
-/// Verified group signatures remembered for one connection: enough for the groups that are answered at one time.
+/// The number of verified group signatures that are cached for one connection: enough for the groups that are answered
+/// at one time.
 pub const GROUPS_KNOWN_MAX: usize = 64;
 
-/// A node's text in an error message, bytes; longer is cut. It goes to a terminal.
+/// The maximum length of a node's text in an error message, in bytes. Longer text is truncated, because it goes to a
+/// terminal.
 pub const NODE_TEXT_BYTES_MAX: usize = 1024;
 
-/// Lines of a node's reasons that are kept.
+/// The maximum number of reasons that are kept from a node's error.
 pub const NODE_LINES_MAX: usize = 32;
 
 /// Delay before a failed connection is tried again, so that the client does not dial in a loop.
 pub const REDIAL_AFTER: Duration = Duration::from_millis(250);
 
-/// If nothing at all is heard from a node for this long after a request, the client may ask another; after a request
-/// was given up, it drops the connection. A live node acknowledges within a round trip.
+/// How long after a request a node may send nothing at all before the client may ask another node. If the request was
+/// abandoned, the client then drops the connection. A live node acknowledges within a round trip.
 pub const SILENT_FOR: Duration = Duration::from_millis(250);
 
 /// How long a failed node is asked last.
 pub const ASKED_LAST_FOR: Duration = Duration::from_secs(1);
 
-/// Longest delay before a spare node is asked, however long answers usually take: if nothing moves, one more request
-/// costs nothing.
+/// The longest delay before an additional node is asked, however long answers usually take. If nothing makes progress,
+/// one more request costs nothing.
 pub const SPARE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between rounds of a write that no node accepts, doubled up to [`RETRY_PAUSE_MAX`]: an election takes a second.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest such pause.
+/// The longest pause between rounds of a write that no node accepts.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Time reserved at the end of a write, at most a quarter of it, to learn the outcome if too few nodes confirm it in
-/// time.
+/// The time that is reserved at the end of a write to learn its outcome, in case too few nodes confirm it in time. At
+/// most a quarter of the write's time limit is reserved.
 pub const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long reporting a divergence to the nodes may take.
@@ -113,36 +118,38 @@ pub const PROOF_PAUSE: Duration = Duration::from_millis(500);
 /// it may be written after the answer.
 pub const DURABLE_WITHIN: Duration = Duration::from_secs(3);
 
-/// Proofs in one file: more than any cluster has nodes.
+/// The maximum number of proofs in one file: more than any cluster has nodes.
 pub const PROOFS_MAX: usize = 64;
 
-/// Operations of one batch in flight: what one connection carries well, and far below a node's limit for one client.
+/// The number of operations of one batch that run concurrently. One connection carries this many well, and it is far
+/// below a node's limit for one client.
 pub const BATCH_IN_FLIGHT: usize = 64;
 
 /// How long a node is asked to wait for changes before it answers that there are none.
 pub const WATCH_WAIT: Duration = Duration::from_secs(20);
 
-/// A node that failed a watch is asked again after this time.
+/// The delay before a node whose watch request failed is asked again.
 pub const WATCH_REST: Duration = Duration::from_millis(500);
 
-/// Delay before nodes that disagree on an entry are asked again: rights may have changed between their answers.
+/// The delay before nodes that disagree on an entry are asked again. Permissions may have changed between their
+/// answers.
 pub const WATCH_DOUBT: Duration = Duration::from_secs(1);
 
 /// A watch fails when t nodes have agreed on nothing for this long, not even that nothing changed. It can continue
 /// after that.
 pub const WATCH_STALLED_AFTER: Duration = Duration::from_secs(40);
 
-/// Unconfirmed changes of one node; above this number, the client asks that node for no more.
+/// The maximum number of unconfirmed changes from one node. Above it, the client asks that node for no more.
 pub const WATCH_BACKLOG_MAX: usize = 1024;
 
 const _: () = assert!(WATCH_WAIT.as_millis() <= symbolon_wire::limits::WATCH_WAIT_MS_MAX as u128);
 const _: () = assert!(WATCH_WAIT.as_millis() * 3 / 2 < WATCH_STALLED_AFTER.as_millis());
 
 /// A job's connection is replaced this long before its token expires.
-pub(crate) const LOGIN_SPARE: Duration = Duration::from_secs(45);
-/// But it serves at least this long: a platform may give tokens that expire soon.
-pub(crate) const LOGIN_MIN: Duration = Duration::from_secs(5);
-/// And at most this long, whatever its token says.
-pub(crate) const LOGIN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// A login takes at most this long. A node may have to fetch its platform's keys first.
-pub(crate) const LOGIN_WITHIN: Duration = Duration::from_secs(12);
+pub(crate) const LOGIN_RENEWAL_MARGIN: Duration = Duration::from_secs(45);
+/// The minimum time for which a job's connection is used, because an OIDC issuer may give out tokens that expire soon.
+pub(crate) const LOGIN_LIFETIME_MIN: Duration = Duration::from_secs(5);
+/// The maximum time for which a job's connection is used, whatever its token says.
+pub(crate) const LOGIN_LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The time limit for a login. A node may have to fetch the OIDC issuer's keys first.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(12);

@@ -1,4 +1,4 @@
-//! An open connection to a node: QUIC's, or that of a simulation.
+//! The transport to a node: a QUIC connection, or a simulated one.
 
 use crate::dial::{DialError, Dialer};
 use crate::identity::Identity;
@@ -9,20 +9,20 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::frame::{CLOSED_OTHER_NODES, server_name};
 use symbolon_wire::v1;
 
-/// See the module.
+/// An open connection to a node, over QUIC or in a simulation.
 pub(crate) enum Link {
     Quic(quinn::Connection),
     #[cfg(feature = "simulation")]
     Simulated(std::sync::Arc<dyn crate::simulation::Line>),
 }
 
-/// Why a request got no answer.
+/// The reason why a request got no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
     /// Nothing was sent.
     #[error("{0}")]
     NotSent(String),
-    /// It may have arrived.
+    /// The connection was lost, and the request may have arrived.
     #[error("{0}")]
     Lost(String),
     /// The answer has more than this many bytes.
@@ -31,7 +31,7 @@ pub(crate) enum NoAnswer {
 }
 
 /// A connection after its handshake, with the node's first message, which is not checked yet.
-pub(crate) struct Linked {
+pub(crate) struct UnverifiedLink {
     pub(crate) link: Link,
     pub(crate) tls_key: VerifyingKey,
     pub(crate) hello: v1::Hello,
@@ -46,17 +46,17 @@ pub(crate) async fn connect(
     identity: &Identity,
     expected: Option<VerifyingKey>,
     within: Duration,
-) -> Result<Linked, DialError> {
+) -> Result<UnverifiedLink, DialError> {
     #[cfg(feature = "simulation")]
     if let Some(linking) = crate::simulation::connect(host, identity.fingerprint(), within) {
         return linking.await;
     }
     let name = server_name(index);
-    let dialled = dialer.connect(host, &name, identity, expected, within).await?;
-    Ok(Linked {
-        link: Link::Quic(dialled.connection),
-        tls_key: dialled.tls_key,
-        hello: dialled.hello,
+    let connected = dialer.connect(host, &name, identity, expected, within).await?;
+    Ok(UnverifiedLink {
+        link: Link::Quic(connected.connection),
+        tls_key: connected.tls_key,
+        hello: connected.hello,
     })
 }
 
@@ -82,21 +82,21 @@ impl Link {
         }
     }
 
-    /// Whether the node has closed it because other nodes are in force.
-    pub(crate) fn is_left_for_others(&self) -> bool {
+    /// Returns whether the node has closed the connection because a roster with other nodes has become active.
+    pub(crate) fn is_closed_for_roster_change(&self) -> bool {
         match self {
             Self::Quic(connection) => {
                 let reason = connection.close_reason();
-                let left = VarInt::from_u32(CLOSED_OTHER_NODES);
-                matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == left)
+                let close_code = VarInt::from_u32(CLOSED_OTHER_NODES);
+                matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == close_code)
             }
-            // It is seen when the next connection is opened.
+            // In a simulation, the change is noticed when the next connection is opened.
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => false,
         }
     }
 
-    /// Whether it is open, as far as is known.
+    /// Returns whether the connection is open, as far as the client knows.
     pub(crate) fn is_open(&self) -> bool {
         match self {
             Self::Quic(connection) => connection.close_reason().is_none(),
@@ -105,7 +105,7 @@ impl Link {
         }
     }
 
-    /// Rises with every sign of life.
+    /// Returns the number of datagrams received, which rises with every sign of life.
     pub(crate) fn received(&self) -> u64 {
         match self {
             Self::Quic(connection) => connection.stats().udp_rx.datagrams,
@@ -114,7 +114,7 @@ impl Link {
         }
     }
 
-    /// The time that a datagram and its answer take.
+    /// Returns the round-trip time.
     pub(crate) fn rtt(&self) -> Duration {
         match self {
             Self::Quic(connection) => connection.rtt(),

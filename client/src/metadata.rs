@@ -1,5 +1,5 @@
-//! A secret's metadata: public texts, and settings for writes. Nothing of it is encrypted: every node can read it, and
-//! so can every client that may `readMetadata`.
+//! Changes a secret's metadata: public text entries, and settings for writes. None of it is encrypted: every node can
+//! read it, and so can every client that may `readMetadata`.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -36,44 +36,44 @@ impl Client {
     ///
     /// # Errors
     /// [`Code::BadPath`]; the recorded refusal: [`Code::NotFound`] if there is no secret, [`Code::Conflict`] with
-    /// `cas`, [`Code::Denied`] also if fewer versions would be kept and the author may not `destroy`; node errors as
-    /// for [`Client::get`].
+    /// `cas`, [`Code::Denied`], which includes the case that fewer versions would be kept and the author may not
+    /// `destroy`; node errors as for [`Client::get`].
     pub async fn set_metadata(&self, path: &str, change: &MetadataChange) -> Result<Submitted, Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
-        let what = format!("change the metadata of {path}");
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
+        let operation = format!("change the metadata of {path}");
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let found = self.inner().resolve(&path, Intent::WriteMetadata).await?;
-            if found.known.latest == 0 {
+            let resolved = self.inner().resolve(&path, Intent::WriteMetadata).await?;
+            if resolved.known.latest == 0 {
                 return Err(Error::new(Code::NotFound, format!("there is no secret at {path}")));
             }
-            let message = message(&path, &found, change);
-            match self.inner().command(&what, Payload::Metadata(message)).await {
+            let message = message(&path, &resolved, change);
+            match self.inner().command(&operation, Payload::Metadata(message)).await {
                 Err(error) if error.code == Code::Conflict && change.cas.is_none() && attempt < CONFLICT_ATTEMPTS => {
                     pause(attempt).await;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
 }
 
-fn message(path: &Path, found: &Resolved, change: &MetadataChange) -> v1::SetMetadata {
+fn message(path: &Path, resolved: &Resolved, change: &MetadataChange) -> v1::SetMetadata {
     let entries = change.set.iter().map(|(key, text)| v1::MetadataEntry {
         key: key.clone(),
         text: text.clone(),
     });
     let settings = v1::SecretSettings {
-        max_versions: change.max_versions.unwrap_or(found.settings.max_versions),
-        cas_required: change.cas_required.unwrap_or(found.settings.cas_required),
+        max_versions: change.max_versions.unwrap_or(resolved.settings.max_versions),
+        cas_required: change.cas_required.unwrap_or(resolved.settings.cas_required),
     };
     let changes_settings = change.max_versions.is_some() || change.cas_required.is_some();
     v1::SetMetadata {
-        tenant: Bytes::copy_from_slice(found.known.tenant.bytes()),
+        tenant: Bytes::copy_from_slice(resolved.known.tenant.bytes()),
         path: path.as_str().to_owned(),
-        secret: Bytes::copy_from_slice(found.known.secret.bytes()),
-        previous: change.cas.unwrap_or(found.metadata_version),
+        secret: Bytes::copy_from_slice(resolved.known.secret.bytes()),
+        previous: change.cas.unwrap_or(resolved.metadata_version),
         replace: change.replace,
         set: entries.collect(),
         remove: change.remove.iter().cloned().collect(),
@@ -105,21 +105,21 @@ mod tests {
     #[test]
     fn a_setting_that_is_not_named_stays_as_it_is() {
         let path = Path::parse("a/b").unwrap();
-        let of = |change: MetadataChange| message(&path, &found(), &change);
-        let one = of(MetadataChange {
+        let message_for = |change: MetadataChange| message(&path, &found(), &change);
+        let changed = message_for(MetadataChange {
             max_versions: Some(9),
             ..MetadataChange::default()
         });
         let (max_versions, cas_required) = (9, true);
         assert_eq!(
-            one.settings,
+            changed.settings,
             Some(v1::SecretSettings {
                 max_versions,
                 cas_required
             })
         );
-        assert_eq!(one.previous, 7, "it follows what was found");
-        let stated = of(MetadataChange {
+        assert_eq!(changed.previous, 7, "it follows what was found");
+        let stated = message_for(MetadataChange {
             set: [("owner".to_owned(), "billing".to_owned())].into(),
             cas: Some(4),
             ..MetadataChange::default()

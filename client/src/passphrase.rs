@@ -1,24 +1,24 @@
-//! Private keys under a passphrase: PKCS#8 with scrypt and AES-256-GCM.
+//! Encrypts private keys with a passphrase: PKCS#8 with scrypt and AES-256-GCM.
 
 use pkcs8::pkcs5::{pbes2, scrypt};
 use pkcs8::{EncryptedPrivateKeyInfoRef, PrivateKeyInfoRef};
 use symbolon_crypto::secret::SecretBytes;
 
-/// The label of such a key in PEM.
+/// The PEM label of an encrypted private key.
 pub(crate) const LABEL: &str = "ENCRYPTED PRIVATE KEY";
-/// Each guess takes 128 MiB of memory.
+/// The base-2 logarithm of scrypt's cost N. Each guess of a passphrase takes 128 MiB of memory.
 const LOG_N: u8 = 17;
 
 pub(crate) fn lock(key: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
     let cost = scrypt::Params::new(LOG_N, 8, 1).ok()?;
-    let how = pbes2::Parameters::scrypt_aes256gcm(cost, &rand::random::<[u8; 16]>(), rand::random()).ok()?;
+    let parameters = pbes2::Parameters::scrypt_aes256gcm(cost, &rand::random::<[u8; 16]>(), rand::random()).ok()?;
     let locked = PrivateKeyInfoRef::try_from(key.expose())
         .ok()?
-        .encrypt_with_params(how, passphrase.expose());
+        .encrypt_with_params(parameters, passphrase.expose());
     Some(SecretBytes::copy_from(locked.ok()?.as_bytes()))
 }
 
-/// `None` if the passphrase is wrong, or the key is damaged.
+/// Decrypts a private key. Returns `None` if the passphrase is wrong or the key is damaged.
 pub(crate) fn unlock(locked: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
     let key = EncryptedPrivateKeyInfoRef::try_from(locked.expose())
         .ok()?

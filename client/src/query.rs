@@ -1,5 +1,5 @@
-//! Requests other than reading a value. If the cluster agrees on the answer, the client asks t nodes and compares, as
-//! for values (docs/specs/audit.md); for a node's own data, it asks that node.
+//! Requests other than reading a value. For data on which the cluster agrees, the client asks t nodes and compares
+//! their answers, as it does for values (docs/specs/audit.md). For a node's own data, it asks that node.
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
@@ -9,7 +9,7 @@ use crate::node::{Failure, Node};
 use crate::random;
 use crate::round::{Agreement, Event, Round, agreement};
 use crate::submit::Submitted;
-use crate::verdict::{AttemptSummary, conclude, refusal};
+use crate::verdict::{AttemptSummary, error_from_failures, refusal};
 use bytes::Bytes;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -29,21 +29,21 @@ use symbolon_wire::{Code, Message, v1};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// An answer of one kind.
-pub(crate) trait OfKind: Message + Default + Sized + Send + 'static {
+/// A reply type that can be extracted from one variant of [`Answer`].
+pub(crate) trait FromAnswer: Message + Default + Sized + Send + 'static {
     fn of(answer: Answer) -> Option<Self>;
 }
 
-/// An answer that is the same from every node in the same state.
-pub(crate) trait Alike: OfKind {
+/// A reply that is the same from every node in the same state, so that the replies of several nodes can be compared.
+pub(crate) trait ReplicatedReply: FromAnswer {
     fn state_index(&self) -> u64;
     /// Removes the fields that may differ between states.
     fn without_index(self) -> Self;
 }
 
-macro_rules! of_kind {
+macro_rules! from_answer {
     ($($reply:ty = $variant:ident;)*) => {
-        $(impl OfKind for $reply {
+        $(impl FromAnswer for $reply {
             fn of(answer: Answer) -> Option<Self> {
                 match answer { Answer::$variant(reply) => Some(reply), _ => None }
             }
@@ -51,16 +51,16 @@ macro_rules! of_kind {
     };
 }
 
-macro_rules! alike {
+macro_rules! replicated_reply {
     ($($reply:ty;)*) => {
-        $(impl Alike for $reply {
+        $(impl ReplicatedReply for $reply {
             fn state_index(&self) -> u64 { self.state_index }
             fn without_index(self) -> Self { Self { state_index: 0, ..self } }
         })*
     };
 }
 
-of_kind! {
+from_answer! {
     v1::RightsReply = Rights;
     v1::AttemptsReply = Attempts;
     v1::HoldersReply = Holders;
@@ -83,7 +83,7 @@ of_kind! {
     v1::RostersReply = Rosters;
 }
 
-alike! {
+replicated_reply! {
     v1::HoldersReply;
     v1::ListReply;
     v1::MetadataReply;
@@ -93,7 +93,7 @@ alike! {
     v1::IssuersReply;
 }
 
-impl Alike for v1::ResolveReply {
+impl ReplicatedReply for v1::ResolveReply {
     fn state_index(&self) -> u64 {
         self.state_index
     }
@@ -128,7 +128,7 @@ pub enum AuditRange {
 /// the rest.
 #[derive(Debug, Clone)]
 pub struct AuditPage {
-    /// The node.
+    /// The node that sent the page.
     pub node: u16,
     /// Index of the first leaf.
     pub from: u64,
@@ -138,14 +138,14 @@ pub struct AuditPage {
     pub checkpoint: Bytes,
     /// The boots whose keys signed checkpoints, each signed by the node's identity key.
     pub boots: Vec<Boot>,
-    /// Their statements as given.
+    /// The statements of those boots, as the node sent them.
     pub statements: Vec<v1::BootKeys>,
     /// Hashes that replace leaves whose archive the node does not have now.
     pub archived: Vec<Hash>,
 }
 
 impl Client {
-    /// One page of the folder at `path` (empty: the tenant's root): at most `limit` names after `after`.
+    /// Lists one page of the folder at `path`: at most `limit` names after `after`. An empty path is the tenant's root.
     ///
     /// # Errors
     /// [`Code::BadPath`]; node errors as for [`Client::get`].
@@ -156,7 +156,7 @@ impl Client {
         let limit = limit.min(LIST_MAX);
         let (path, after) = (path.to_owned(), after.to_owned());
         self.inner()
-            .agreed(
+            .ask_quorum(
                 &format!("list {}", if path.is_empty() { "/" } else { &path }),
                 |nonce, min_index| {
                     Kind::List(v1::ListRequest {
@@ -171,14 +171,14 @@ impl Client {
             .await
     }
 
-    /// The versions of the secret at `path`.
+    /// Returns the metadata and versions of the secret at `path`.
     ///
     /// # Errors
     /// As [`Client::list`].
     pub async fn metadata(&self, path: &str) -> Result<v1::MetadataReply, Error> {
         let path = parse(path)?.as_str().to_owned();
         self.inner()
-            .agreed(&format!("look at {path}"), |nonce, min_index| {
+            .ask_quorum(&format!("look at {path}"), |nonce, min_index| {
                 Kind::Metadata(v1::MetadataRequest {
                     nonce,
                     path: path.clone(),
@@ -188,7 +188,7 @@ impl Client {
             .await
     }
 
-    /// The operators in force, derived from the genesis roster through signed changes.
+    /// Returns the current operators, derived from the genesis roster through signed changes.
     ///
     /// # Errors
     /// Node errors as for [`Client::get`]; [`Code::NotTheNode`] if a change lacks a required signature.
@@ -196,20 +196,20 @@ impl Client {
         Ok(self.changes_of_operators().await?.1)
     }
 
-    /// The operators in force, and every change since genesis.
+    /// Returns every change of operators since genesis, and the current operators.
     pub(crate) async fn changes_of_operators(&self) -> Result<(Vec<v1::Command>, Operators), Error> {
         let genesis = self.inner().net.rosters.genesis();
         let ask = |_, min_index| Kind::Operators(v1::OperatorsRequest { min_index });
-        let reply = match self.inner().agreed("show the operators", ask).await {
+        let reply = match self.inner().ask_quorum("show the operators", ask).await {
             Ok(reply) => reply,
             // Nodes of earlier builds know only the operators of the genesis roster.
             Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => v1::OperatorsReply::default(),
             Err(error) => return Err(error),
         };
-        let operators = Operators::follow(genesis, &reply.changes, &AwsLc).map_err(|bad| {
+        let operators = Operators::follow(genesis, &reply.changes, &AwsLc).map_err(|error| {
             Error::new(
                 Code::NotTheNode,
-                format!("the nodes show operators that were not agreed on: {bad}"),
+                format!("the nodes show operators that were not agreed on: {error}"),
             )
         })?;
         Ok((reply.changes, operators))
@@ -229,16 +229,16 @@ impl Client {
             .collect()
     }
 
-    /// The policies in force.
+    /// Returns the active policies.
     ///
     /// # Errors
     /// Node errors as for [`Client::get`].
     pub async fn policies(&self) -> Result<v1::PoliciesReply, Error> {
         let ask = |_, min_index| Kind::Policies(v1::PoliciesRequest { min_index });
-        self.inner().agreed("show the policies", ask).await
+        self.inner().ask_quorum("show the policies", ask).await
     }
 
-    /// The principals.
+    /// Returns all principals.
     ///
     /// # Errors
     /// Node errors as for [`Client::get`].
@@ -253,7 +253,7 @@ impl Client {
                     paged: true,
                 })
             };
-            let page: v1::PrincipalsReply = self.inner().agreed("show the principals", ask).await?;
+            let page: v1::PrincipalsReply = self.inner().ask_quorum("show the principals", ask).await?;
             let more = page.more && !page.principals.is_empty();
             all.principals.extend(page.principals);
             all.state_index = page.state_index;
@@ -263,25 +263,26 @@ impl Client {
         }
     }
 
-    /// The platforms whose tokens let jobs in, and their keys.
+    /// Returns the OIDC issuers whose tokens let jobs log in, and their keys.
     ///
     /// # Errors
     /// As for [`Client::policies`].
     pub async fn issuers(&self) -> Result<v1::IssuersReply, Error> {
         let ask = |_, min_index| Kind::Issuers(v1::IssuersRequest { min_index });
-        self.inner().agreed("show the platforms", ask).await
+        self.inner().ask_quorum("show the platforms", ask).await
     }
 
-    /// Adds or changes a platform whose jobs may log in.
+    /// Adds or changes an OIDC issuer whose jobs may log in.
     ///
     /// # Errors
     /// As for [`Client::set_policies`].
     pub async fn set_issuer(&self, issuer: v1::SetIssuer) -> Result<Submitted, Error> {
-        let what = format!("add the issuer {}", issuer.name);
-        self.inner().command(&what, Payload::SetIssuer(issuer)).await
+        let operation = format!("add the issuer {}", issuer.name);
+        self.inner().command(&operation, Payload::SetIssuer(issuer)).await
     }
 
-    /// Replaces the policies. `previous` is the version of the set that this one follows; `None`: the version in force.
+    /// Replaces the policies. `previous` is the version of the set that this one follows, or `None` for the active
+    /// version.
     ///
     /// # Errors
     /// The recorded refusal ([`Code::TooFewSignatures`] if the roster requires several operators: build, sign and
@@ -304,8 +305,8 @@ impl Client {
     /// # Errors
     /// As [`Client::set_policies`].
     pub async fn register(&self, register: v1::RegisterPrincipal) -> Result<Submitted, Error> {
-        let what = format!("register {}", register.name);
-        self.inner().command(&what, Payload::Register(register)).await
+        let operation = format!("register {}", register.name);
+        self.inner().command(&operation, Payload::Register(register)).await
     }
 
     /// Removes a principal; its id and keys are never used again.
@@ -331,20 +332,21 @@ impl Client {
         self.inner().command(&format!("rekey principal {id}"), payload).await
     }
 
-    /// The versions of which each node has lost its fragment, by ascending index.
+    /// Returns, for each node by ascending index, the versions whose fragment it has lost.
     pub async fn lost_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
         self.fragments(false).await
     }
 
-    /// The versions of which each node has a repaired fragment that no commitment proves, by ascending index.
+    /// Returns, for each node by ascending index, the versions for which it has a repaired fragment that no commitment
+    /// proves.
     pub async fn unproven_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
         let answers = self.fragments(true).await.into_iter();
-        // A node of an older build tells which ones it lacks, whatever it is asked.
-        let known = |answer: v1::LostFragmentsReply| match answer.unproven {
+        // A node of an older build reports its lost fragments, whatever it is asked.
+        let only_unproven = |answer: v1::LostFragmentsReply| match answer.unproven {
             true => answer,
             false => v1::LostFragmentsReply::default(),
         };
-        answers.map(|(node, answer)| (node, answer.map(known))).collect()
+        answers.map(|(node, answer)| (node, answer.map(only_unproven))).collect()
     }
 
     async fn fragments(&self, unproven: bool) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
@@ -357,12 +359,12 @@ impl Client {
         answers
     }
 
-    /// The status of each node, by ascending index.
+    /// Returns the status of each node, by ascending index.
     pub async fn status(&self) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
         self.inner().status().await
     }
 
-    /// The number of entries in one node's audit log. Asking leaves none.
+    /// Returns the number of entries in one node's audit log. This request adds no entry.
     ///
     /// # Errors
     /// The node's own errors.
@@ -371,7 +373,7 @@ impl Client {
         Ok(status.audit_size)
     }
 
-    /// A part of one node's audit log.
+    /// Fetches a part of one node's audit log.
     ///
     /// # Errors
     /// The node's own errors; [`Code::NotTheNode`] if a boot statement does not verify; [`Code::Usage`] for a node that
@@ -379,7 +381,7 @@ impl Client {
     pub async fn audit(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
         let inner = self.inner();
         let unknown = || Error::new(Code::Usage, format!("the roster has no node {node}"));
-        let asked = inner.node(node).ok_or_else(unknown)?;
+        let target = inner.node(node).ok_or_else(unknown)?;
         let request = match range {
             AuditRange::From { index, limit } => v1::AuditRequest {
                 from: index,
@@ -392,7 +394,7 @@ impl Client {
                 tail: true,
             },
         };
-        let reply: v1::AuditReply = ask(asked, encode(Kind::Audit(request)), inner.net.options.request_timeout)
+        let reply: v1::AuditReply = ask(target, encode(Kind::Audit(request)), inner.net.options.request_timeout)
             .await
             .map_err(Failure::into_error)?;
         let archived = reply.archived.iter().map(|hash| Hash::try_from(hash.as_ref()));
@@ -401,8 +403,8 @@ impl Client {
         let entries = reply.leaves.len() + archived.len();
         let too_many = entries > usize::try_from(request.limit).unwrap_or(usize::MAX);
         let mixed = !reply.leaves.is_empty() && !archived.is_empty();
-        let endless = reply.from.checked_add(entries as u64).is_none();
-        if mixed || too_many || endless || (!request.tail && reply.from != request.from) {
+        let overflows = reply.from.checked_add(entries as u64).is_none();
+        if mixed || too_many || overflows || (!request.tail && reply.from != request.from) {
             return Err(Error::at_fault(node, Misdeed::NotAnAnswer));
         }
         let boots = reply
@@ -411,7 +413,7 @@ impl Client {
             .map(|statement| Boot::verify_under(&inner.net.rosters, node, statement));
         let boots = boots
             .collect::<Result<_, _>>()
-            .map_err(|bad| Error::at_fault(node, Misdeed::NotTheNode).because(bad.to_string()))?;
+            .map_err(|error| Error::at_fault(node, Misdeed::NotTheNode).because(error.to_string()))?;
         Ok(AuditPage {
             node,
             from: reply.from,
@@ -425,7 +427,7 @@ impl Client {
 }
 
 fn parse(path: &str) -> Result<Path, Error> {
-    Path::parse(path).map_err(|bad: BadPath| Error::new(Code::BadPath, bad.to_string()))
+    Path::parse(path).map_err(|error: BadPath| Error::new(Code::BadPath, error.to_string()))
 }
 
 pub(crate) fn encode(kind: Kind) -> Bytes {
@@ -434,13 +436,13 @@ pub(crate) fn encode(kind: Kind) -> Bytes {
 
 /// Sends one node a read-only request. If the connection turns out to be dead (the node was restarted), it retries once
 /// over a new one.
-pub(crate) async fn ask<T: OfKind>(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<T, Failure> {
-    let stood = node.connected();
-    let answered = match node.request(bytes.clone(), within).await {
-        Err(failure) if stood && failure.error().code == Code::Unreachable => node.request(bytes, within).await?,
-        answered => answered?,
+pub(crate) async fn ask<T: FromAnswer>(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<T, Failure> {
+    let was_connected = node.connected();
+    let response = match node.request(bytes.clone(), within).await {
+        Err(failure) if was_connected && failure.error().code == Code::Unreachable => node.request(bytes, within).await?,
+        response => response?,
     };
-    T::of(answered.answer).ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
+    T::of(response.answer).ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
 }
 
 /// An answer in the form in which answers are compared: encoded, without its state index.
@@ -451,7 +453,7 @@ struct ComparableAnswer<T> {
     reply: T,
 }
 
-impl<T: Alike + Clone> ComparableAnswer<T> {
+impl<T: ReplicatedReply + Clone> ComparableAnswer<T> {
     fn new(node: u16, reply: T) -> Self {
         let content = reply.clone().without_index().encode_to_vec();
         Self {
@@ -463,32 +465,32 @@ impl<T: Alike + Clone> ComparableAnswer<T> {
     }
 }
 
-/// How a round of questions ended.
-enum End<T> {
+/// The result of one round of requests: either an agreed answer, or nodes that answered from different states.
+enum RoundResult<T> {
     Agreed(T),
     Behind { highest: u64, shown: String },
 }
 
 impl Inner {
     /// Asks one node. A failure is that node's own.
-    pub(crate) async fn ask_node<T: OfKind>(&self, node: u16, kind: Kind) -> Result<T, Error> {
+    pub(crate) async fn ask_node<T: FromAnswer>(&self, node: u16, kind: Kind) -> Result<T, Error> {
         let unknown = || Error::new(Code::Usage, format!("the roster has no node {node}"));
-        let asked = self.node(node).ok_or_else(unknown)?;
-        ask(asked, encode(kind), self.net.options.request_timeout)
+        let target = self.node(node).ok_or_else(unknown)?;
+        ask(target, encode(kind), self.net.options.request_timeout)
             .await
             .map_err(Failure::into_error)
     }
 
-    /// Asks all nodes at once, each with the time limit `within`. Answers are in the order in which they arrive.
-    pub(crate) async fn ask_all<T: OfKind>(&self, kind: Kind, within: Duration) -> Vec<(u16, Result<T, Error>)> {
+    /// Asks all nodes concurrently, each with the time limit `within`. Answers are in the order in which they arrive.
+    pub(crate) async fn ask_all<T: FromAnswer>(&self, kind: Kind, within: Duration) -> Vec<(u16, Result<T, Error>)> {
         let bytes = encode(kind);
-        let mut asking = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let (node, bytes) = (node.clone(), bytes.clone());
-            asking.spawn(async move { (node.index, ask::<T>(node, bytes, within).await) });
+            tasks.spawn(async move { (node.index, ask::<T>(node, bytes, within).await) });
         }
         let mut answers = Vec::with_capacity(self.nodes.len());
-        while let Some(joined) = asking.join_next().await {
+        while let Some(joined) = tasks.join_next().await {
             answers.extend(
                 joined
                     .ok()
@@ -498,53 +500,55 @@ impl Inner {
         answers
     }
 
-    /// The status of each node. Also updates the known leader and log time.
+    /// Returns the status of each node. Also updates the known leader and log time.
     pub(crate) async fn status(self: &Arc<Self>) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
         self.statuses(None).await
     }
 
-    /// Updates log time. It does not wait for silent nodes: one that has misled this client about the time could delay
-    /// it too.
+    /// Updates the estimate of log time. It does not wait for silent nodes, because a node that has misled this client
+    /// about the time could also delay it.
     pub(crate) async fn ask_the_time(self: &Arc<Self>) {
         self.statuses(Some(OTHERS_WITHIN)).await;
     }
 
+    /// Asks all nodes for their status. With `patience`, it waits only that long for the rest once t nodes agree on the
+    /// time.
     async fn statuses(self: &Arc<Self>, patience: Option<Duration>) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
         let bytes = encode(Kind::Status(v1::StatusRequest {}));
         let within = self.net.options.request_timeout;
-        let mut asking = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let (node, bytes) = (node.clone(), bytes.clone());
-            asking.spawn(async move { (node.index, ask::<v1::StatusReply>(node, bytes, within).await) });
+            tasks.spawn(async move { (node.index, ask::<v1::StatusReply>(node, bytes, within).await) });
         }
         let mut answers = Vec::with_capacity(self.nodes.len());
         let mut until: Option<tokio::time::Instant> = None;
         loop {
             let joined = match until {
-                Some(until) => tokio::time::timeout_at(until, asking.join_next()).await.unwrap_or(None),
-                None => asking.join_next().await,
+                Some(until) => tokio::time::timeout_at(until, tasks.join_next()).await.unwrap_or(None),
+                None => tasks.join_next().await,
             };
             let Some(joined) = joined else { break };
             answers.extend(joined.ok());
-            if let Some(patience) = patience.filter(|_| until.is_none() && self.agree_on_the_time(&answers)) {
+            if let Some(patience) = patience.filter(|_| until.is_none() && self.have_time_quorum(&answers)) {
                 until = Some(Instant::now() + patience);
             }
         }
         if patience.is_none() {
-            self.ask_where_they_moved(&mut answers, &bytes, within).await;
+            self.retry_at_moved_addresses(&mut answers, &bytes, within).await;
         }
         answers.sort_by_key(|(node, _)| *node);
         let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let leader = named_by(self.threshold(), replies.map(|reply| (reply.term, reply.leader)));
+        let leader = agreed_leader(self.threshold(), replies.map(|reply| (reply.term, reply.leader)));
         self.leader
             .store(u16::try_from(leader).unwrap_or_default(), Ordering::Relaxed);
-        let times = times(&answers);
+        let times = sorted_log_times(&answers);
         // With more than two times and one liar, the lower median lies between those of honest nodes. With two, it may
         // be the liar's, but is never later than the other. Fewer than t times may all come from liars.
         if let Some(time) = times.get(times.len().saturating_sub(1) / 2) {
             match times.len() >= self.threshold() {
-                true => self.clock.heard(*time),
-                false => self.clock.heard_from_one(*time),
+                true => self.clock.set(*time),
+                false => self.clock.set_if_earlier(*time),
             }
         }
         answers
@@ -553,8 +557,9 @@ impl Inner {
             .collect()
     }
 
-    /// Asks silent nodes again at the addresses where others reach them. Whoever answers there must prove to be that node.
-    async fn ask_where_they_moved(
+    /// Asks silent nodes again at the addresses where other nodes reach them. The server there must prove that it is
+    /// that node.
+    async fn retry_at_moved_addresses(
         &self,
         answers: &mut [(u16, Result<v1::StatusReply, Failure>)],
         bytes: &Bytes,
@@ -562,93 +567,93 @@ impl Inner {
     ) {
         let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let moved = replies.flat_map(|reply| &reply.moved);
-        // One address a node, so that a lying node costs no more than one attempt.
-        let moved: BTreeMap<u32, String> = moved.map(|one| (one.node, one.address.clone())).collect();
+        // Keep one address per node, so that a lying node costs no more than one attempt.
+        let moved: BTreeMap<u32, String> = moved.map(|entry| (entry.node, entry.address.clone())).collect();
         let silent = answers.iter_mut().filter(|(_, answer)| answer.is_err());
-        let asked = silent.map(async |(index, answer)| {
-            let known = self.nodes.iter().find(|known| known.index == *index);
-            if let (Some(address), Some(known)) = (moved.get(&u32::from(*index)), known)
-                && known.has_moved(address).await
+        let retries = silent.map(async |(index, answer)| {
+            let node = self.nodes.iter().find(|node| node.index == *index);
+            if let (Some(address), Some(node)) = (moved.get(&u32::from(*index)), node)
+                && node.add_address(address).await
             {
-                *answer = ask(known.clone(), bytes.clone(), within).await;
+                *answer = ask(node.clone(), bytes.clone(), within).await;
             }
         });
-        join_all(asked).await;
+        join_all(retries).await;
     }
 
-    /// Whether t nodes report about the same time; the other nodes are then not needed.
-    fn agree_on_the_time(&self, answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> bool {
+    /// Returns whether t nodes report about the same time. The other nodes are then not needed.
+    fn have_time_quorum(&self, answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> bool {
         let close = |times: &[u64]| match times {
             [first, .., last] => last - first <= TIMES_APART_MS_MAX,
             _ => true,
         };
-        times(answers).windows(self.threshold()).any(close)
+        sorted_log_times(answers).windows(self.threshold()).any(close)
     }
 
-    /// The first usable answer, and the node that gave it.
-    pub(crate) async fn first<T: OfKind>(self: &Arc<Self>, what: &str, kind: Kind) -> Result<(u16, T), Error> {
+    /// Returns the first usable answer, and the node that gave it. `operation` names the operation in error messages.
+    pub(crate) async fn ask_any<T: FromAnswer>(self: &Arc<Self>, operation: &str, kind: Kind) -> Result<(u16, T), Error> {
         let bytes = &encode(kind);
-        self.lasting(|inner| async move { inner.first_of_round(what, bytes).await })
+        self.with_retries(|inner| async move { inner.first_answer_of_round(operation, bytes).await })
             .await
     }
 
-    async fn first_of_round<T: OfKind>(self: &Arc<Self>, what: &str, bytes: &Bytes) -> Result<(u16, T), Error> {
+    async fn first_answer_of_round<T: FromAnswer>(self: &Arc<Self>, operation: &str, bytes: &Bytes) -> Result<(u16, T), Error> {
         let within = self.net.options.request_timeout;
-        let asking = |node| ask::<T>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked(&[]), &self.spares.questions);
-        round.ask(asking);
+        let send = |node| ask::<T>(node, bytes.clone(), within);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
+        round.ask(send);
         let mut failures = Vec::new();
         loop {
             match round.next().await {
                 Event::From(node, Ok(answer)) => return Ok((node, answer)),
                 Event::From(node, Err(failure)) => {
                     failures.push((node, failure));
-                    round.ask(asking);
+                    round.ask(send);
                 }
                 Event::Slow => {
-                    round.ask(asking);
+                    round.ask(send);
                 }
                 Event::Idle => {
-                    let tried = AttemptSummary {
-                        what,
+                    let summary = AttemptSummary {
+                        operation_name: operation,
                         needed: 1,
                         answered: 0,
                         threshold: self.threshold(),
-                        blocking: self.blocking(),
+                        blocking_refusals: self.blocking_refusals(),
                     };
-                    return Err(conclude(&tried, failures, Vec::new()));
+                    return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
             }
         }
     }
 
-    /// An answer on which t nodes agree. `kind` builds the request from a nonce and the least state index.
-    pub(crate) async fn agreed<T: Alike + Clone>(
+    /// Returns an answer on which t nodes agree. `kind` builds the request from a nonce and the minimum state index.
+    pub(crate) async fn ask_quorum<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
-        what: &str,
+        operation: &str,
         kind: impl Fn(Bytes, u64) -> Kind,
     ) -> Result<T, Error> {
         let kind = &kind;
-        self.lasting(|inner| async move { inner.agreed_in_time(what, kind).await })
+        self.with_retries(|inner| async move { inner.ask_until_agreed(operation, kind).await })
             .await
     }
 
-    async fn agreed_in_time<T: Alike + Clone>(
+    async fn ask_until_agreed<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
-        what: &str,
+        operation: &str,
         kind: impl Fn(Bytes, u64) -> Kind,
     ) -> Result<T, Error> {
-        let (mut min_index, mut fresh_by, mut first) = (0, None, true);
+        let (mut min_index, mut fresh_by, mut is_first_round) = (0, None, true);
         loop {
             let nonce: [u8; 32] = random::bytes();
             let bytes = encode(kind(Bytes::copy_from_slice(&nonce), min_index));
-            match self.agreed_round(what, bytes, min_index, first).await? {
-                End::Agreed(reply) => return Ok(reply),
-                End::Behind { highest, shown } => {
+            match self.agreement_round(operation, bytes, min_index, is_first_round).await? {
+                RoundResult::Agreed(reply) => return Ok(reply),
+                RoundResult::Behind { highest, shown } => {
                     let now = Instant::now();
                     if now >= *fresh_by.get_or_insert(now + FRESH_WITHIN) {
                         return Err(
-                            Error::new(Code::NotFresh, format!("cannot {what}: nodes do not agree in time"))
+                            Error::new(Code::NotFresh, format!("cannot {operation}: nodes do not agree in time"))
                                 .because(shown)
                                 .next("symbolon status"),
                         );
@@ -659,125 +664,126 @@ impl Inner {
                     min_index = highest.max(min_index);
                 }
             }
-            first = false;
+            is_first_round = false;
         }
     }
 
-    async fn agreed_round<T: Alike + Clone>(
+    async fn agreement_round<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
-        what: &str,
+        operation: &str,
         bytes: Bytes,
         min_index: u64,
-        first: bool,
-    ) -> Result<End<T>, Error> {
+        is_first_round: bool,
+    ) -> Result<RoundResult<T>, Error> {
         let within = self.net.options.request_timeout;
-        let asking = |node| ask::<T>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked(&[]), &self.spares.questions);
+        let send = |node| ask::<T>(node, bytes.clone(), within);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
         for _ in 0..self.threshold() {
-            round.ask(asking);
+            round.ask(send);
         }
-        let mut shown: Vec<ComparableAnswer<T>> = Vec::new();
+        let mut answers: Vec<ComparableAnswer<T>> = Vec::new();
         let mut failures: Vec<(u16, Failure)> = Vec::new();
         loop {
             match round.next().await {
-                Event::From(node, Ok(reply)) => shown.push(ComparableAnswer::new(node, reply)),
+                Event::From(node, Ok(reply)) => answers.push(ComparableAnswer::new(node, reply)),
                 Event::From(node, Err(failure)) => failures.push((node, failure)),
                 Event::Slow => {
-                    round.ask(asking);
+                    round.ask(send);
                     continue;
                 }
                 Event::Idle => {}
             }
-            let keys: Vec<(&[u8], u64)> = shown
+            let keys: Vec<(&[u8], u64)> = answers
                 .iter()
-                .map(|one| (one.content.as_slice(), one.state_index))
+                .map(|answer| (answer.content.as_slice(), answer.state_index))
                 .collect();
             let refused = failures
                 .iter()
                 .filter_map(|(_, failure)| refusal(failure))
                 .map(|(_, at)| at);
-            let highest = shown
+            let highest = answers
                 .iter()
-                .map(|one| one.state_index)
+                .map(|answer| answer.state_index)
                 .chain(refused)
                 .max()
                 .unwrap_or_default();
             match agreement(&keys, self.threshold()) {
                 Agreement::Agreed(members) => {
-                    let place = members.first().copied().unwrap_or_default();
-                    if place < shown.len() {
-                        return Ok(End::Agreed(shown.swap_remove(place).reply));
+                    let position = members.first().copied().unwrap_or_default();
+                    if position < answers.len() {
+                        return Ok(RoundResult::Agreed(answers.swap_remove(position).reply));
                     }
                 }
-                Agreement::Split if round.waits() => {}
-                Agreement::Split if first && highest > min_index => return Ok(behind(&shown, highest)),
+                Agreement::Split if round.has_pending() => {}
+                Agreement::Split if is_first_round && highest > min_index => return Ok(lagging_result(&answers, highest)),
                 Agreement::Split => {
-                    if !round.ask(asking) {
-                        return Ok(behind(&shown, highest));
+                    if !round.ask(send) {
+                        return Ok(lagging_result(&answers, highest));
                     }
                 }
                 Agreement::Few => {
-                    let coming = shown.len() + round.pending();
-                    if coming < self.threshold() && round.ask(asking) || round.waits() {
+                    let expected = answers.len() + round.pending();
+                    if expected < self.threshold() && round.ask(send) || round.has_pending() {
                         continue;
                     }
-                    let late = failures.iter().filter_map(|(_, failure)| refusal(failure));
-                    if highest > min_index && late.map(|(_, at)| at).any(|at| at != 0 && at < highest) {
-                        return Ok(behind(&shown, highest));
+                    let refusals = failures.iter().filter_map(|(_, failure)| refusal(failure));
+                    if highest > min_index && refusals.map(|(_, at)| at).any(|at| at != 0 && at < highest) {
+                        return Ok(lagging_result(&answers, highest));
                     }
-                    let tried = AttemptSummary {
-                        what,
+                    let summary = AttemptSummary {
+                        operation_name: operation,
                         needed: self.threshold(),
-                        answered: shown.len(),
+                        answered: answers.len(),
                         threshold: self.threshold(),
-                        blocking: self.blocking(),
+                        blocking_refusals: self.blocking_refusals(),
                     };
-                    return Err(conclude(&tried, failures, Vec::new()));
+                    return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
             }
         }
     }
 }
 
-/// The log times that nodes report, ascending. Log time stands still while nobody leads, and goes on from the nodes' clocks.
-fn times(answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> Vec<u64> {
-    let told = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let next = |reply: &v1::StatusReply| match reply.leader {
+/// Returns the log times that nodes report, in ascending order. Log time stops while there is no leader, and then
+/// continues from the nodes' clocks.
+fn sorted_log_times(answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> Vec<u64> {
+    let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let log_time = |reply: &v1::StatusReply| match reply.leader {
         0 => reply.log_time_ms.max(reply.clock_ms),
         _ => reply.log_time_ms,
     };
-    let mut times: Vec<u64> = told.map(next).collect();
+    let mut times: Vec<u64> = replies.map(log_time).collect();
     times.sort_unstable();
     times
 }
 
-/// The leader that `threshold` nodes name, in the latest term for which so many do; 0: none.
-fn named_by(threshold: usize, named: impl Iterator<Item = (u64, u32)>) -> u32 {
-    let mut named: Vec<_> = named.collect();
-    named.sort_unstable();
-    let alike = named.chunk_by(|one, other| one == other);
-    let latest = alike.rev().find(|names| names.len() >= threshold);
+/// Returns the leader that `threshold` nodes name, in the latest term for which that many do, or 0 if there is none.
+fn agreed_leader(threshold: usize, votes: impl Iterator<Item = (u64, u32)>) -> u32 {
+    let mut votes: Vec<_> = votes.collect();
+    votes.sort_unstable();
+    let groups = votes.chunk_by(|left, right| left == right);
+    let latest = groups.rev().find(|names| names.len() >= threshold);
     latest.and_then(|names| names.first()).map_or(0, |(_, leader)| *leader)
 }
 
-fn behind<T>(shown: &[ComparableAnswer<T>], highest: u64) -> End<T> {
-    let each = shown
+fn lagging_result<T>(answers: &[ComparableAnswer<T>], highest: u64) -> RoundResult<T> {
+    let lines = answers
         .iter()
-        .map(|one| format!("node {} answers from log index {}", one.node, one.state_index));
-    End::Behind {
+        .map(|answer| format!("node {} answers from log index {}", answer.node, answer.state_index));
+    RoundResult::Behind {
         highest,
-        shown: each.collect::<Vec<_>>().join(", "),
+        shown: lines.collect::<Vec<_>>().join(", "),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::named_by;
+    use super::agreed_leader;
 
     #[test]
     fn one_node_that_claims_a_later_term_does_not_say_who_leads() {
-        assert_eq!(named_by(2, [(3, 1), (9, 3), (3, 1)].into_iter()), 1);
-        assert_eq!(named_by(2, [(3, 1), (4, 2), (4, 2)].into_iter()), 2);
-        assert_eq!(named_by(2, [(3, 1), (4, 2)].into_iter()), 0);
+        assert_eq!(agreed_leader(2, [(3, 1), (9, 3), (3, 1)].into_iter()), 1);
+        assert_eq!(agreed_leader(2, [(3, 1), (4, 2), (4, 2)].into_iter()), 2);
+        assert_eq!(agreed_leader(2, [(3, 1), (4, 2)].into_iter()), 0);
     }
 }

@@ -1,8 +1,8 @@
-//! The client's randomness: the operating system's, or that of a simulation's seed.
+//! The client's source of randomness: the operating system, or the seed of a simulation.
 
 use rand::{CryptoRng, Rng};
 
-/// The calling thread's generator.
+/// Returns the calling thread's generator.
 pub(crate) fn rng() -> impl CryptoRng {
     #[cfg(feature = "simulation")]
     return crate::simulation::ThreadRandom;
@@ -10,15 +10,15 @@ pub(crate) fn rng() -> impl CryptoRng {
     rand::rng()
 }
 
-/// Random bytes.
+/// Returns `N` random bytes.
 pub(crate) fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     rng().fill_bytes(&mut bytes);
     bytes
 }
 
-/// A number from 1 to `most`.
-pub(crate) fn up_to(most: u64) -> u64 {
+/// Returns a random number from 1 to `max`.
+pub(crate) fn up_to(max: u64) -> u64 {
     // The modulo bias does not matter for a pause.
-    1 + rng().next_u64() % most.max(1)
+    1 + rng().next_u64() % max.max(1)
 }

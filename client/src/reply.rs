@@ -25,11 +25,11 @@ use symbolon_wire::{Message, v1};
 /// Chain values are anchored at multiples of this (docs/specs/release.md).
 const ANCHOR_EVERY: u64 = 256;
 
-/// Group roots whose signature has been verified, for one boot.
+/// A cache of the group roots whose signature has been verified, for one boot.
 #[derive(Debug, Default)]
-pub(crate) struct KnownGroups(Mutex<VecDeque<(Hash, P256Signature)>>);
+pub(crate) struct VerifiedGroupCache(Mutex<VecDeque<(Hash, P256Signature)>>);
 
-impl KnownGroups {
+impl VerifiedGroupCache {
     /// Checks a group signature once. The lock is held during the check: replies of one group arrive together, and the
     /// later ones then save the 50 µs.
     fn check(&self, boot: &Boot, root: Hash, signature: P256Signature) -> Result<(), BadSignature> {
@@ -68,11 +68,11 @@ pub(crate) struct Reply {
     pub(crate) audit_index: u64,
     /// The hash of the audit leaf, if the node signed a receipt.
     pub(crate) audit_leaf: Option<Hash>,
-    /// (log index, chain value there): for the record and for the anchor.
+    /// Pairs of a log index and the chain value there: one for the record, and one for the anchor.
     pub(crate) chain: [(u64, Hash); 2],
     pub(crate) fragment: Fragment,
     pub(crate) body: Option<v1::StoredVersion>,
-    /// As signed, without its body.
+    /// The reply as the node signed it, without its body.
     pub(crate) signed: v1::ReadReply,
     pub(crate) request: Bytes,
     pub(crate) request_hash: Hash,
@@ -83,64 +83,64 @@ pub(crate) struct Reply {
 
 impl Reply {
     /// Accepts an answer to a read if everything that the node signed is valid.
-    pub(crate) fn verify(answered: NodeAnswer, asked: SentRequest<'_>) -> Result<Self, Failure> {
-        let boot = &answered.live.boot;
+    pub(crate) fn verify(response: NodeAnswer, request: SentRequest<'_>) -> Result<Self, Failure> {
+        let boot = &response.live.boot;
         let node = boot.signer.node;
-        let fault = |what| Failure::AtFault(Error::at_fault(node, what));
-        let Answer::Read(mut reply) = answered.answer else {
+        let fault = |misdeed| Failure::AtFault(Error::at_fault(node, misdeed));
+        let Answer::Read(mut reply) = response.answer else {
             return Err(fault(Misdeed::NotAnAnswer));
         };
         let body = reply.body.take();
-        let released = answered.fragment.ok_or_else(|| fault(Misdeed::ReplyForm))?;
-        let form = Form::parse(&reply).map_err(|_| fault(Misdeed::ReplyForm))?;
-        let from_here = reply.node == u32::from(node) && reply.boot_counter == boot.signer.boot_counter;
+        let released = response.fragment.ok_or_else(|| fault(Misdeed::ReplyForm))?;
+        let fields = ReplyFields::parse(&reply).map_err(|_| fault(Misdeed::ReplyForm))?;
+        let is_from_this_boot = reply.node == u32::from(node) && reply.boot_counter == boot.signer.boot_counter;
         // Any anchor is good enough for the comparison; it need not be the latest.
-        let ordered = reply.record_index <= reply.state_index
+        let has_valid_indices = reply.record_index <= reply.state_index
             && reply.anchor_index <= reply.state_index
             && reply.anchor_index.is_multiple_of(ANCHOR_EVERY);
-        if !from_here || !ordered {
+        if !is_from_this_boot || !has_valid_indices {
             return Err(fault(Misdeed::ReplyForm));
         }
-        if sha256(released.expose()) != form.fragment_hash {
+        if sha256(released.expose()) != fields.fragment_hash {
             return Err(fault(Misdeed::FragmentHash));
         }
         let leaf = boot
             .signer
-            .reply(&form.leaf(&reply, asked.client_key, asked.request_hash));
-        inclusion_root(&leaf_hash(&leaf), reply.group_index, reply.group_size, &form.path)
+            .reply(&fields.leaf(&reply, request.client_key, request.request_hash));
+        inclusion_root(&leaf_hash(&leaf), reply.group_index, reply.group_size, &fields.path)
             .ok()
             .and_then(|root| {
                 #[cfg(feature = "sabotage")]
                 if symbolon_sabotage::Bug::ReplyUnsigned.on() {
                     return Some(());
                 }
-                answered.live.groups.check(boot, root, form.signature).ok()
+                response.live.groups.check(boot, root, fields.signature).ok()
             })
             .ok_or_else(|| fault(Misdeed::ReplySignature))?;
-        let audit_leaf = receipt_in(&boot.signer, asked.request_hash, &reply, &form)
+        let audit_leaf = receipted_leaf_hash(&boot.signer, request.request_hash, &reply, &fields)
             .map_err(|BadReceipt| fault(Misdeed::ReplySignature))?;
         let fragment = Fragment::from_slice(released.expose());
         let evidence = Evidence {
             reply: reply.encode_to_vec().into(),
-            request: asked.request.clone(),
-            request_hash: *asked.request_hash,
-            client_key: *asked.client_key,
+            request: request.request.clone(),
+            request_hash: *request.request_hash,
+            client_key: *request.client_key,
         };
-        let proved = |what| {
+        let fault_with_evidence = |misdeed| {
             let culprit = Culprit {
                 who: Who::Node(node),
-                what,
+                what: misdeed,
                 evidence: vec![evidence.clone()],
             };
             Failure::AtFault(Error::new(symbolon_wire::Code::NodeAtFault, culprit.to_string()).culprit(culprit))
         };
-        if reply.state_index < asked.min_index {
-            return Err(proved(Misdeed::StaleReply));
+        if reply.state_index < request.min_index {
+            return Err(fault_with_evidence(Misdeed::StaleReply));
         }
         Ok(Self {
             node,
             boot_counter: reply.boot_counter,
-            record_hash: form.record_hash,
+            record_hash: fields.record_hash,
             epoch: reply.epoch,
             version: reply.version,
             state_index: reply.state_index,
@@ -148,21 +148,21 @@ impl Reply {
             audit_index: reply.audit_index,
             audit_leaf,
             chain: [
-                (reply.record_index, form.record_chain),
-                (reply.anchor_index, form.anchor_chain),
+                (reply.record_index, fields.record_chain),
+                (reply.anchor_index, fields.anchor_chain),
             ],
             // A node checks its fragment before it releases it, so an invalid scalar is the node's fault.
-            fragment: fragment.map_err(|_| proved(Misdeed::WrongFragment))?,
+            fragment: fragment.map_err(|_| fault_with_evidence(Misdeed::WrongFragment))?,
             body,
             signed: reply,
-            request: asked.request.clone(),
-            request_hash: *asked.request_hash,
-            client_key: *asked.client_key,
+            request: request.request.clone(),
+            request_hash: *request.request_hash,
+            client_key: *request.client_key,
             boot: boot.statement.clone(),
         })
     }
 
-    /// The signed reply, as evidence for third parties.
+    /// Returns the signed reply as evidence for third parties.
     pub(crate) fn evidence(&self) -> Evidence {
         Evidence {
             reply: self.encoded(),
@@ -172,62 +172,62 @@ impl Reply {
         }
     }
 
-    /// The signed reply, encoded, without its body.
+    /// Returns the signed reply, encoded, without its body.
     pub(crate) fn encoded(&self) -> Bytes {
         self.signed.encode_to_vec().into()
     }
 
     /// Blames the node, with its signed reply.
-    pub(crate) fn blame(&self, what: Misdeed) -> Culprit {
+    pub(crate) fn blame(&self, misdeed: Misdeed) -> Culprit {
         Culprit {
             who: Who::Node(self.node),
-            what,
+            what: misdeed,
             evidence: vec![self.evidence()],
         }
     }
 }
 
-/// The receipt is not the reply's neighbour in the tree of its group.
+/// The error for a receipt that is not the reply's neighbour in the tree of its group.
 #[derive(Debug)]
 pub(crate) struct BadReceipt;
 
-/// The hash of the audit leaf that the node signed for; `None` from a node that gives no receipts. The caller has
+/// Returns the hash of the audit leaf that the node signed for, or `None` if the node gives no receipts. The caller has
 /// checked the reply's path, whose first hash is the neighbouring leaf.
-fn receipt_in(
+fn receipted_leaf_hash(
     signer: &Signer,
     request_hash: &Hash,
     reply: &v1::ReadReply,
-    form: &Form,
+    fields: &ReplyFields,
 ) -> Result<Option<Hash>, BadReceipt> {
     if reply.audit_leaf.is_empty() {
         return Ok(None);
     }
     let leaf = Hash::try_from(reply.audit_leaf.as_ref()).map_err(|_| BadReceipt)?;
     let receipt = leaf_hash(&signer.receipt(request_hash, reply.audit_index, &leaf));
-    let beside = reply.group_index.is_multiple_of(2) && form.path.first() == Some(&receipt);
-    beside.then_some(Some(leaf)).ok_or(BadReceipt)
+    let is_neighbour = reply.group_index.is_multiple_of(2) && fields.path.first() == Some(&receipt);
+    is_neighbour.then_some(Some(leaf)).ok_or(BadReceipt)
 }
 
 /// Checks a signed reply that was kept as a receipt. Returns the index and hash of its audit leaf if `boot` signed it
 /// for this client and request.
-pub(crate) fn recheck(
+pub(crate) fn verify_saved_reply(
     boot: &Boot,
     reply: &v1::ReadReply,
     client_key: &Hash,
     request_hash: &Hash,
 ) -> Option<(u64, Hash)> {
-    let form = Form::parse(reply).ok()?;
-    let leaf = boot.signer.reply(&form.leaf(reply, client_key, request_hash));
-    let root = inclusion_root(&leaf_hash(&leaf), reply.group_index, reply.group_size, &form.path).ok()?;
+    let fields = ReplyFields::parse(reply).ok()?;
+    let leaf = boot.signer.reply(&fields.leaf(reply, client_key, request_hash));
+    let root = inclusion_root(&leaf_hash(&leaf), reply.group_index, reply.group_size, &fields.path).ok()?;
     AwsLc
-        .p256(&boot.signing_key, &boot.signer.replies(&root), &form.signature)
+        .p256(&boot.signing_key, &boot.signer.replies(&root), &fields.signature)
         .ok()?;
-    let leaf = receipt_in(&boot.signer, request_hash, reply, &form).ok()??;
+    let leaf = receipted_leaf_hash(&boot.signer, request_hash, reply, &fields).ok()??;
     Some((reply.audit_index, leaf))
 }
 
 /// The fixed-length fields of a reply.
-struct Form {
+struct ReplyFields {
     record_hash: Hash,
     fragment_hash: Hash,
     record_chain: Hash,
@@ -236,7 +236,7 @@ struct Form {
     path: Vec<Hash>,
 }
 
-impl Form {
+impl ReplyFields {
     fn leaf<'a>(&'a self, reply: &v1::ReadReply, client_key: &'a Hash, request_hash: &'a Hash) -> ReplyLeaf<'a> {
         ReplyLeaf {
             client_key,
@@ -276,34 +276,34 @@ impl Form {
     }
 }
 
-/// The lowest log index at which both replies show a chain value and the two differ.
-fn contradict(one: &Reply, other: &Reply) -> Option<u64> {
+/// Returns the lowest log index at which both replies show a chain value and the two differ.
+fn first_contradiction(reply: &Reply, other: &Reply) -> Option<u64> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::HistoriesNotCompared.on() {
         return None;
     }
     let differs = |(index, chain): &(u64, Hash)| other.chain.iter().any(|(at, value)| at == index && value != chain);
-    let differing = one.chain.iter().filter(|shown| differs(shown));
+    let differing = reply.chain.iter().filter(|entry| differs(entry));
     differing.map(|(index, _)| *index).min()
 }
 
-/// Two replies that show different chain values at one log index.
+/// Finds two replies that show different chain values at one log index, and returns that index with both replies.
 pub(crate) fn divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)> {
-    replies.iter().enumerate().find_map(|(place, later)| {
-        let earlier = replies.iter().take(place);
+    replies.iter().enumerate().find_map(|(position, later)| {
+        let earlier = replies.iter().take(position);
         earlier
-            .filter_map(|one| contradict(one, later).map(|index| (index, one, later)))
+            .filter_map(|reply| first_contradiction(reply, later).map(|index| (index, reply, later)))
             .next()
     })
 }
 
-/// The node of a reply that at least `needed` others contradict.
+/// Returns a reply that at least `needed` other replies contradict.
 pub(crate) fn outvoted(replies: &[Reply], needed: usize) -> Option<&Reply> {
-    let against = |reply: &Reply| {
+    let contradictions = |reply: &Reply| {
         replies
             .iter()
-            .filter(|other| contradict(reply, other).is_some())
+            .filter(|other| first_contradiction(reply, other).is_some())
             .count()
     };
-    replies.iter().find(|reply| against(reply) >= needed)
+    replies.iter().find(|reply| contradictions(reply) >= needed)
 }

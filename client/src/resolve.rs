@@ -1,4 +1,4 @@
-//! Looks up a path: what a client must know before it changes anything there.
+//! Looks up a path, to get the ids and the latest version that a client needs before it changes anything there.
 
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
@@ -10,7 +10,8 @@ use symbolon_wire::path::Path;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, v1};
 
-/// What a client wants to do at a path. When it looks up the path, nodes decide whether it may, and log the decision.
+/// The action that a client wants to take at a path. When the client looks up the path, nodes decide whether it may,
+/// and log the decision.
 #[derive(Debug, Clone, Copy)]
 #[repr(u32)]
 #[expect(missing_docs, reason = "they are the actions of policies")]
@@ -22,86 +23,87 @@ pub enum Intent {
     WriteMetadata = 5,
 }
 
-/// What the client knows of a path: enough to write without a lookup.
+/// The ids and the latest version at a path: enough to write without a lookup.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ResolvedPath {
     pub(crate) tenant: TenantId,
     pub(crate) secret: SecretId,
-    /// 0: nothing written yet.
+    /// The latest version, or 0 if nothing has been written yet.
     pub(crate) latest: u64,
 }
 
 impl ResolvedPath {
-    /// Whether a write based on `other` would be the same. With `cas` the caller names the version that it follows.
-    pub(crate) fn writes_alike(self, other: Self, cas: Option<u64>) -> bool {
-        let secret = match (self.latest, other.latest) {
+    /// Returns whether a write based on `other` would be the same. With `cas` the caller names the version that it
+    /// follows.
+    pub(crate) fn gives_same_write(self, other: Self, cas: Option<u64>) -> bool {
+        let is_same_secret = match (self.latest, other.latest) {
             (0, 0) => true,
             (0, _) | (_, 0) => false,
             _ => self.secret == other.secret,
         };
-        self.tenant == other.tenant && secret && (cas.is_some() || self.latest == other.latest)
+        self.tenant == other.tenant && is_same_secret && (cas.is_some() || self.latest == other.latest)
     }
 }
 
 /// The result of a lookup: what a write needs, and what a change of metadata needs in addition.
 pub(crate) struct Resolved {
     pub(crate) known: ResolvedPath,
-    /// 0: nothing was ever set.
+    /// The version of the metadata, or 0 if none was ever set.
     pub(crate) metadata_version: u64,
     pub(crate) settings: v1::SecretSettings,
 }
 
 impl Inner {
     /// Looks up `path` at t nodes, which must agree.
-    pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, change: Intent) -> Result<Resolved, Error> {
-        self.resolve_for(path, change, "").await
+    pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, intent: Intent) -> Result<Resolved, Error> {
+        self.resolve_with_purpose(path, intent, "").await
     }
 
-    pub(crate) async fn resolve_for(
+    pub(crate) async fn resolve_with_purpose(
         self: &Arc<Self>,
         path: &Path,
-        change: Intent,
+        intent: Intent,
         purpose: &str,
     ) -> Result<Resolved, Error> {
-        let asking = |_, min_index| {
+        let build_request = |_, min_index| {
             Kind::Resolve(v1::ResolveRequest {
                 path: path.as_str().to_owned(),
                 min_index,
-                action: change as u32,
+                action: intent as u32,
                 purpose: purpose.to_owned(),
             })
         };
-        let reply: v1::ResolveReply = self.agreed(&what(path), asking).await?;
-        let bad = |error: symbolon_wire::command::CommandError| Error::new(Code::Internal, error.to_string());
+        let reply: v1::ResolveReply = self.ask_quorum(&lookup_operation(path), build_request).await?;
+        let to_error = |error: symbolon_wire::command::CommandError| Error::new(Code::Internal, error.to_string());
         // The reply's log time is not used: t nodes need not agree on it, so it may come from one lying node.
-        let principal = PrincipalId(fixed("principal", &reply.principal).map_err(bad)?);
+        let principal = PrincipalId(fixed("principal", &reply.principal).map_err(to_error)?);
         let own = self.net.identity.principal();
         if principal != own {
-            let what = format!("this key belongs to principal {principal}, not to {own} as the identity says");
-            return Err(Error::new(Code::UnknownKey, what).next("symbolon agent list"));
+            let message = format!("this key belongs to principal {principal}, not to {own} as the identity says");
+            return Err(Error::new(Code::UnknownKey, message).next("symbolon agent list"));
         }
-        self.resolved(&reply).map_err(bad)
+        self.parse_resolve_reply(&reply).map_err(to_error)
     }
 
     /// Looks up `path` for a write at a single node; asks t nodes if that one names another principal. A wrong answer
     /// costs at most a refused write, because apply checks every part of it.
-    pub(crate) async fn resolve_quickly(self: &Arc<Self>, path: &Path) -> Result<ResolvedPath, Error> {
+    pub(crate) async fn resolve_at_one_node(self: &Arc<Self>, path: &Path) -> Result<ResolvedPath, Error> {
         let kind = Kind::Resolve(v1::ResolveRequest {
             path: path.as_str().to_owned(),
             min_index: 0,
             action: Intent::Write as u32,
             purpose: String::new(),
         });
-        let (node, reply): (u16, v1::ResolveReply) = self.first(&what(path), kind).await?;
+        let (node, reply): (u16, v1::ResolveReply) = self.ask_any(&lookup_operation(path), kind).await?;
         if reply.principal != self.net.identity.principal().bytes().as_slice() {
             return Ok(self.resolve(path, Intent::Write).await?.known);
         }
-        self.clock.heard_from_one(reply.log_time_ms);
-        let resolved = self.resolved(&reply);
+        self.clock.set_if_earlier(reply.log_time_ms);
+        let resolved = self.parse_resolve_reply(&reply);
         Ok(resolved.map_err(|_| Error::at_fault(node, Misdeed::NotAnAnswer))?.known)
     }
 
-    fn resolved(&self, reply: &v1::ResolveReply) -> Result<Resolved, symbolon_wire::command::CommandError> {
+    fn parse_resolve_reply(&self, reply: &v1::ResolveReply) -> Result<Resolved, symbolon_wire::command::CommandError> {
         let secret = match reply.secret.len() {
             0 => SecretId(random::bytes()),
             _ => SecretId(fixed("secret", &reply.secret)?),
@@ -118,6 +120,6 @@ impl Inner {
     }
 }
 
-fn what(path: &Path) -> String {
+fn lookup_operation(path: &Path) -> String {
     format!("look up {path}")
 }

@@ -1,4 +1,5 @@
-//! Approvals, and news of changed rights. Such news only says when to ask again, so one node's word is enough.
+//! Approvals, and notifications that a client's permissions have changed. A notification only says when to ask again,
+//! so it is enough that one node sends it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,24 +22,28 @@ use crate::query::{ask, encode};
 use crate::resolve::Intent;
 use crate::submit::Submitted;
 
-/// How long a node may keep a request, ms.
+/// How long a node may hold a request before it answers, in ms.
 const WAIT_MS: u32 = 20_000;
-/// A node is asked once in this time on average, after a burst: one that lies must not keep programs busy.
-const PACE: Duration = Duration::from_secs(1);
+/// The average interval between requests to one node after a burst, so that a lying node cannot keep programs busy.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of requests that one node may get in quick succession before they are paced.
 const BURST: u32 = 20;
-/// Programs act on news at a random moment in this time, so that thousands do not read at once.
-const SPREAD: Duration = Duration::from_millis(200);
+/// Programs act on a notification at a random moment within this time, so that thousands do not read at the same
+/// moment.
+const JITTER_MAX: Duration = Duration::from_millis(200);
 
-/// Hears that a client's rights may have changed. The last clone that is dropped ends the requests.
+/// A subscription that reports when a client's permissions may have changed. Dropping the last clone stops its
+/// requests.
 #[derive(Debug, Clone)]
 pub struct Rights(watch::Receiver<()>);
 
 impl Rights {
-    /// Waits for news since the last call, or since this was made; at most for this long. Nodes of earlier builds send none.
+    /// Waits at most `at_most` for a notification since the last call, or since the subscription began. Nodes of
+    /// earlier builds send none.
     pub async fn changed(&mut self, at_most: Duration) {
         let until = Instant::now() + at_most;
         match timeout(at_most, self.0.changed()).await {
-            Ok(Ok(())) => sleep(SPREAD.mul_f64(rand::random())).await,
+            Ok(Ok(())) => sleep(JITTER_MAX.mul_f64(rand::random())).await,
             Ok(Err(_)) | Err(_) => sleep_until(until).await,
         }
         self.0.mark_unchanged();
@@ -46,30 +51,31 @@ impl Rights {
 }
 
 impl Client {
-    /// Begins to listen for changes of this client's rights: policies, approvals and suspensions, also when they end.
+    /// Subscribes to changes of this client's permissions: policies, approvals and suspensions, including their expiry.
     pub async fn rights(&self) -> Rights {
         self.listen(false).await
     }
 
-    /// The same for approvers and auditors, who also hear of new attempts, flagged decisions and signed changes.
+    /// Subscribes like [`Client::rights`], for approvers and auditors, who are also notified of new attempts, flagged
+    /// decisions and signed changes.
     pub async fn news(&self) -> Rights {
         self.listen(true).await
     }
 
     async fn listen(&self, news: bool) -> Rights {
-        let places = 0..self.roster().nodes.len();
+        let positions = 0..self.roster().nodes.len();
         let first = v1::RightsRequest {
             news,
             ..v1::RightsRequest::default()
         };
-        let mut asking: FuturesUnordered<_> = places.clone().map(|place| self.known(place, first.clone())).collect();
-        // If this one has failed, the first answer of each node is news.
-        let known = asking.next().await.and_then(Result::ok).unwrap_or_default();
-        let (tell, heard) = watch::channel(());
-        for place in places {
-            let (client, tell, request) = (
+        let mut requests: FuturesUnordered<_> = positions.clone().map(|position| self.fetch_known(position, first.clone())).collect();
+        // If this request has failed, the first answer of each node counts as a change.
+        let known = requests.next().await.and_then(Result::ok).unwrap_or_default();
+        let (notify, receiver) = watch::channel(());
+        for position in positions {
+            let (client, notify, request) = (
                 self.clone(),
-                tell.clone(),
+                notify.clone(),
                 v1::RightsRequest {
                     known: known.clone(),
                     wait_ms: WAIT_MS,
@@ -77,38 +83,39 @@ impl Client {
                 },
             );
             tokio::spawn(async move {
-                tokio::select! { () = tell.closed() => {}, () = client.hear(place, request, &tell) => {} }
+                tokio::select! { () = notify.closed() => {}, () = client.poll_for_changes(position, request, &notify) => {} }
             });
         }
-        Rights(heard)
+        Rights(receiver)
     }
 
-    async fn hear(&self, place: usize, mut request: v1::RightsRequest, tell: &watch::Sender<()>) {
-        let mut paid_until = Instant::now();
+    async fn poll_for_changes(&self, position: usize, mut request: v1::RightsRequest, notify: &watch::Sender<()>) {
+        let mut budget_used_until = Instant::now();
         loop {
-            let (known, pause) = match self.known(place, request.clone()).await {
+            let (known, pause) = match self.fetch_known(position, request.clone()).await {
                 Ok(known) => (known, Duration::ZERO),
-                Err(error) if error.code == Code::UnknownKey => (Bytes::new(), 2 * PACE),
+                Err(error) if error.code == Code::UnknownKey => (Bytes::new(), 2 * POLL_INTERVAL),
                 Err(error) if matches!(error.code, Code::Malformed | Code::UnknownVersion | Code::Overloaded) => {
-                    (request.known.clone(), PACE * BURST)
+                    (request.known.clone(), POLL_INTERVAL * BURST)
                 }
-                Err(_) => (request.known.clone(), PACE),
+                Err(_) => (request.known.clone(), POLL_INTERVAL),
             };
             if known != request.known {
                 request.known = known;
-                tell.send_replace(());
+                notify.send_replace(());
             }
-            paid_until = paid_until.max(Instant::now()) + PACE;
-            sleep(pause.max(paid_until.saturating_duration_since(Instant::now() + PACE * BURST))).await;
+            budget_used_until = budget_used_until.max(Instant::now()) + POLL_INTERVAL;
+            sleep(pause.max(budget_used_until.saturating_duration_since(Instant::now() + POLL_INTERVAL * BURST))).await;
         }
     }
 
-    /// Asks the node at this place in the newest roster.
-    async fn known(&self, place: usize, request: v1::RightsRequest) -> Result<Bytes, Error> {
+    /// Asks the node at this position in the newest roster, and returns the `known` value of its reply, which changes
+    /// when the permissions do.
+    async fn fetch_known(&self, position: usize, request: v1::RightsRequest) -> Result<Bytes, Error> {
         let inner = self.inner();
         let node = inner
             .nodes
-            .get(place)
+            .get(position)
             .ok_or_else(|| Error::new(Code::Unreachable, "the node has left"))?;
         let within = inner.net.options.request_timeout + Duration::from_millis(request.wait_ms.into());
         let reply = ask::<v1::RightsReply>(node.clone(), encode(Kind::Rights(request)), within).await;
@@ -120,45 +127,47 @@ impl Client {
     /// # Errors
     /// [`Code::ApprovalMissing`], [`Code::Denied`]; node errors as for [`Client::get`].
     pub async fn may(&self, change: Intent, path: &str, purpose: &str) -> Result<(), Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
-        self.inner().resolve_for(&path, change, purpose).await.map(drop)
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
+        self.inner().resolve_with_purpose(&path, change, purpose).await.map(drop)
     }
 
-    /// The attempts that this client may approve, of all nodes. A lying node can only add some that any agent could make.
+    /// Returns the access attempts that this client may approve, collected from all nodes. A lying node can only add
+    /// attempts that any agent could make.
     ///
     /// # Errors
-    /// That of a node, if none answers.
+    /// The error of one node, if none answers.
     pub async fn attempts(&self) -> Result<Vec<v1::Attempt>, Error> {
         let inner = self.inner();
         let ask = |node| inner.ask_node::<v1::AttemptsReply>(node, Kind::Attempts(v1::AttemptsRequest {}));
-        let mut asking: FuturesUnordered<_> = self.roster().indices().into_iter().map(ask).collect();
-        let (mut all, mut answered, mut failed) = (BTreeMap::new(), 0, None);
+        let mut requests: FuturesUnordered<_> = self.roster().indices().into_iter().map(ask).collect();
+        let (mut attempts, mut answered, mut first_error) = (BTreeMap::new(), 0, None);
         loop {
             // Any t nodes include one that has refused the attempt.
-            let patience = if answered < inner.threshold() {
+            let time_limit = if answered < inner.threshold() {
                 2 * inner.net.options.request_timeout
             } else {
                 OTHERS_WITHIN
             };
-            match timeout(patience, asking.next()).await {
+            match timeout(time_limit, requests.next()).await {
                 Ok(Some(Ok(reply))) => {
                     answered += 1;
-                    for one in reply.attempts {
-                        all.entry((one.holder.clone(), one.action.clone(), one.path.clone()))
-                            .or_insert(one);
+                    for attempt in reply.attempts {
+                        attempts.entry((attempt.holder.clone(), attempt.action.clone(), attempt.path.clone()))
+                            .or_insert(attempt);
                     }
                 }
-                Ok(Some(Err(error))) => failed = failed.or(Some(error)),
+                Ok(Some(Err(error))) => first_error = first_error.or(Some(error)),
                 Ok(None) | Err(_) => {
-                    return failed
+                    return first_error
                         .filter(|_| answered == 0)
-                        .map_or_else(|| Ok(all.into_values().collect()), Err);
+                        .map_or_else(|| Ok(attempts.into_values().collect()), Err);
                 }
             }
         }
     }
 
-    /// The principals with this name, or with this last part of it; if it is empty, all that have approvals.
+    /// Returns the principals with this name, or whose name has it as its last part. If it is empty, returns all
+    /// principals that have approvals.
     ///
     /// # Errors
     /// [`Code::Denied`] if a program asks about others; node errors as for [`Client::get`].
@@ -169,15 +178,15 @@ impl Client {
                 min_index,
             })
         };
-        let reply: v1::HoldersReply = self.inner().agreed("show approvals", ask).await?;
+        let reply: v1::HoldersReply = self.inner().ask_quorum("show approvals", ask).await?;
         Ok(reply.holders)
     }
 
-    /// Approves, refuses or withdraws.
+    /// Approves or denies access, or withdraws an approval.
     ///
     /// # Errors
     /// The recorded refusal: [`Code::Conflict`] if `previous` is not the holder's revision any more.
-    pub async fn approve(&self, said: v1::ApproveAccess) -> Result<Submitted, Error> {
-        self.inner().command("approve", Payload::Approve(said)).await
+    pub async fn approve(&self, decision: v1::ApproveAccess) -> Result<Submitted, Error> {
+        self.inner().command("approve", Payload::Approve(decision)).await
     }
 }

@@ -1,8 +1,8 @@
-//! Asks several nodes at once, nearest first. Another node is asked when answers take unusually long, when a node
-//! fails, and when nothing at all is heard from one.
+//! Asks several nodes concurrently, nearest first. Another node is asked when answers take unusually long, when a node
+//! fails, and when nothing at all is received from one.
 
-use crate::node::{Failure, Node, Sign};
-use crate::slow_answers::Spare;
+use crate::node::{Failure, Node, ActivitySnapshot};
+use crate::slow_answers::HedgeDelay;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What happened next.
+/// An event in a round of requests.
 pub(crate) enum Event<T> {
     /// This node answered, or failed to.
     From(u16, Result<T, Failure>),
@@ -20,28 +20,29 @@ pub(crate) enum Event<T> {
     Idle,
 }
 
-/// The nodes that are still to be asked, and the pending answers.
+/// One round of requests: the nodes that are still to be asked, and the pending answers.
 pub(crate) struct Round<'a, T> {
     unasked: VecDeque<Arc<Node>>,
     pending: JoinSet<(u16, Result<T, Failure>, Duration)>,
-    spare: &'a Spare,
-    spare_at: Instant,
-    /// When to check each asked node for a sign of life, in the order of asking. The client waits less long for a dead
-    /// node than for a slow one.
-    listening: VecDeque<(Instant, Arc<Node>, Sign)>,
-    answered: bool,
+    hedge_delay: &'a HedgeDelay,
+    /// The time at which the next additional node may be asked.
+    hedge_at: Instant,
+    /// The times at which to check each asked node for a sign of life, in the order of asking. The client waits less
+    /// long for a dead node than for a slow one.
+    liveness_checks: VecDeque<(Instant, Arc<Node>, ActivitySnapshot)>,
+    has_first_answer: bool,
 }
 
 impl<'a, T: Send + 'static> Round<'a, T> {
-    /// Nothing is asked yet. `nodes` are in the order in which to ask them.
-    pub(crate) fn new(nodes: Vec<Arc<Node>>, spare: &'a Spare) -> Self {
+    /// Creates a round in which no node has been asked yet. `nodes` are in the order in which to ask them.
+    pub(crate) fn new(nodes: Vec<Arc<Node>>, hedge_delay: &'a HedgeDelay) -> Self {
         Self {
             unasked: nodes.into(),
             pending: JoinSet::new(),
-            spare,
-            spare_at: Instant::now() + spare.delay(),
-            listening: VecDeque::new(),
-            answered: false,
+            hedge_delay,
+            hedge_at: Instant::now() + hedge_delay.delay(),
+            liveness_checks: VecDeque::new(),
+            has_first_answer: false,
         }
     }
 
@@ -64,34 +65,34 @@ impl<'a, T: Send + 'static> Round<'a, T> {
     {
         let index = node.index;
         let since = Instant::now();
-        let sign = node.last_sign();
-        self.listening
-            .push_back((since + sign.silent_after(), node.clone(), sign));
+        let snapshot = node.last_activity();
+        self.liveness_checks
+            .push_back((since + snapshot.silence_timeout(), node.clone(), snapshot));
         let answer = ask(node);
         self.pending
             .spawn(async move { (index, answer.await, since.elapsed()) });
     }
 
-    /// Whether no node is left to ask.
+    /// Returns whether no node is left to ask.
     pub(crate) fn has_asked_all(&self) -> bool {
         self.unasked.is_empty()
     }
 
-    /// Answers that are still to come.
+    /// Returns the number of pending answers.
     pub(crate) fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Whether answers are still to come.
-    pub(crate) fn waits(&self) -> bool {
+    /// Returns whether any answers are pending.
+    pub(crate) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Waits for what happens next.
+    /// Waits for the next event.
     pub(crate) async fn next(&mut self) -> Event<T> {
         loop {
-            let look = self.listening.front().map(|(at, ..)| *at);
-            let wake = look.map_or(self.spare_at, |at| at.min(self.spare_at));
+            let next_check = self.liveness_checks.front().map(|(at, ..)| *at);
+            let wake = next_check.map_or(self.hedge_at, |at| at.min(self.hedge_at));
             let waking = async {
                 match self.unasked.is_empty() {
                     true => std::future::pending().await,
@@ -104,24 +105,24 @@ impl<'a, T: Send + 'static> Round<'a, T> {
                     Some(Ok((node, answer, took))) => {
                         // A connection that was lost with the answer would count as silent, but the caller already
                         // knows of the failure.
-                        self.listening.retain(|(_, asked, _)| asked.index != node);
-                        if answer.is_ok() && !std::mem::replace(&mut self.answered, true) {
-                            self.spare.answered(took);
+                        self.liveness_checks.retain(|(_, asked, _)| asked.index != node);
+                        if answer.is_ok() && !std::mem::replace(&mut self.has_first_answer, true) {
+                            self.hedge_delay.answered(took);
                         }
                         return Event::From(node, answer);
                     }
-                    // A task that was aborted or panicked gives no answer; the others go on.
+                    // A task that was aborted or panicked gives no answer. The other tasks continue.
                     Some(Err(_)) => {}
                     None => return Event::Idle,
                 },
                 () = waking => {
                     let now = Instant::now();
-                    if self.spare_at <= now {
-                        self.spare_at = now + self.spare.delay();
+                    if self.hedge_at <= now {
+                        self.hedge_at = now + self.hedge_delay.delay();
                         return Event::Slow;
                     }
-                    if let Some((_, node, sign)) = self.listening.pop_front()
-                        && node.silent_since(&sign)
+                    if let Some((_, node, snapshot)) = self.liveness_checks.pop_front()
+                        && node.is_silent_since(&snapshot)
                     {
                         return Event::Slow;
                     }
@@ -131,7 +132,7 @@ impl<'a, T: Send + 'static> Round<'a, T> {
     }
 }
 
-/// Whether a set of answers agrees.
+/// The result of comparing a set of answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Agreement {
     /// These t answers (positions in the list, latest state first) agree, and no answer from a later state differs.
@@ -149,31 +150,31 @@ pub(crate) fn agreement<K: PartialEq>(answers: &[(K, u64)], t: usize) -> Agreeme
     agreement_of(answers, |_| t)
 }
 
-/// The same, where `needed` says how many must give an answer.
+/// Groups answers like [`agreement`], but `needed` returns how many nodes must give each answer.
 pub(crate) fn agreement_of<K: PartialEq>(answers: &[(K, u64)], needed: impl Fn(&K) -> usize) -> Agreement {
     let mut differ = false;
     for (first, _) in answers {
         let mut members: Vec<(usize, u64)> = Vec::with_capacity(answers.len());
-        let (mut otherwise, t) = (None, needed(first));
-        for (place, (key, state_index)) in answers.iter().enumerate() {
+        let (mut latest_differing, t) = (None, needed(first));
+        for (position, (key, state_index)) in answers.iter().enumerate() {
             if key == first {
-                members.push((place, *state_index));
+                members.push((position, *state_index));
             } else {
-                otherwise = otherwise.max(Some(*state_index));
+                latest_differing = latest_differing.max(Some(*state_index));
             }
         }
-        differ |= otherwise.is_some();
-        members.sort_by_key(|(place, state_index)| (std::cmp::Reverse(*state_index), *place));
+        differ |= latest_differing.is_some();
+        members.sort_by_key(|(position, state_index)| (std::cmp::Reverse(*state_index), *position));
         members.truncate(t);
         let lowest = members.last().map(|(_, state_index)| *state_index);
         #[cfg(feature = "sabotage")]
-        let otherwise = if symbolon_sabotage::Bug::LowerVersion.on() {
+        let latest_differing = if symbolon_sabotage::Bug::LowerVersion.on() {
             None
         } else {
-            otherwise
+            latest_differing
         };
-        if members.len() == t && otherwise <= lowest {
-            return Agreement::Agreed(members.into_iter().map(|(place, _)| place).collect());
+        if members.len() == t && latest_differing <= lowest {
+            return Agreement::Agreed(members.into_iter().map(|(position, _)| position).collect());
         }
     }
     if differ { Agreement::Split } else { Agreement::Few }

@@ -1,7 +1,7 @@
 //! Sealing sessions: one X-Wing exchange with every node serves up to 4,096 writes within an hour (docs/specs/sealing.md).
 //! Shared secrets live here, in memory, and are wiped with the session.
 //!
-//! The first write carries the new session. Other writes wait for it, because the cluster refuses a session that it
+//! The first write carries the new session. Other writes wait for it, because the cluster rejects a session that it
 //! does not know yet.
 
 use crate::client::Inner;
@@ -15,46 +15,46 @@ use symbolon_wire::Code;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-/// The session in use.
+/// The slot that holds the client's current sealing session.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(Arc<Mutex<Option<Current>>>);
+pub(crate) struct Sessions(Arc<Mutex<Option<ActiveSession>>>);
 
 #[derive(Debug)]
-struct Current {
+struct ActiveSession {
     session: Arc<SealingSession>,
-    made: Instant,
+    created_at: Instant,
     dealings: u32,
 }
 
-/// A session for one write.
+/// The sealing session that one write uses.
 #[derive(Debug)]
-pub(crate) enum Lease {
-    /// The cluster knows it.
+pub(crate) enum SessionForWrite {
+    /// A session that the cluster already knows.
     Open(Arc<SealingSession>),
-    /// This write must carry it.
-    First(Opening),
+    /// A new session, which this write must carry.
+    First(UnopenedSession),
 }
 
 /// A session that no write has carried yet. Other writes wait while it exists; dropping it discards the session.
 #[derive(Debug)]
-pub(crate) struct Opening {
+pub(crate) struct UnopenedSession {
     session: Arc<SealingSession>,
-    made: Instant,
-    slot: OwnedMutexGuard<Option<Current>>,
+    created_at: Instant,
+    slot: OwnedMutexGuard<Option<ActiveSession>>,
 }
 
-impl Opening {
-    /// The write that carried the session was applied: other writes may use it.
-    pub(crate) fn opened(mut self) {
-        *self.slot = Some(Current {
+impl UnopenedSession {
+    /// Makes the session available to other writes, after the write that carried it was applied.
+    pub(crate) fn mark_opened(mut self) {
+        *self.slot = Some(ActiveSession {
             session: self.session.clone(),
-            made: self.made,
+            created_at: self.created_at,
             dealings: 1,
         });
     }
 }
 
-impl Lease {
+impl SessionForWrite {
     pub(crate) fn session(&self) -> &Arc<SealingSession> {
         match self {
             Self::Open(session) => session,
@@ -64,28 +64,28 @@ impl Lease {
 }
 
 impl Sessions {
-    /// A session with room for one more dealing.
-    pub(crate) async fn lease(&self, client: &Inner) -> Result<Lease, Error> {
+    /// Returns a session with room for one more dealing, and creates one if necessary.
+    pub(crate) async fn lease(&self, client: &Inner) -> Result<SessionForWrite, Error> {
         let mut slot = self.0.clone().lock_owned().await;
         if let Some(current) = slot.as_mut()
             && current.dealings < SESSION_DEALINGS_MAX
-            && current.made.elapsed() < SESSION_USED_WITHIN
+            && current.created_at.elapsed() < SESSION_USED_WITHIN
         {
             current.dealings += 1;
-            return Ok(Lease::Open(current.session.clone()));
+            return Ok(SessionForWrite::Open(current.session.clone()));
         }
         *slot = None;
-        let made = Instant::now();
+        let created_at = Instant::now();
         let session = Arc::new(create(client)?);
-        Ok(Lease::First(Opening { session, made, slot }))
+        Ok(SessionForWrite::First(UnopenedSession { session, created_at, slot }))
     }
 
-    /// Stops using a session that the cluster refused.
-    pub(crate) async fn discard(&self, refused: &SealingSession) {
+    /// Stops using a session that the cluster rejected.
+    pub(crate) async fn discard(&self, rejected: &SealingSession) {
         let mut slot = self.0.lock().await;
         if slot
             .as_ref()
-            .is_some_and(|current| current.session.id() == refused.id())
+            .is_some_and(|current| current.session.id() == rejected.id())
         {
             *slot = None;
         }

@@ -1,10 +1,10 @@
-//! Runs clients in a simulation: with a seed's randomness and wall clock, over a network that it provides. Only with the
-//! feature `simulation`, and only on threads that [`install`] a world; never in a release.
+//! Runs clients in a simulation, with seeded randomness, a simulated wall clock and a simulated network. It exists only
+//! with the feature `simulation`, which no release has, and applies only to threads that [`install`] a world.
 
 use crate::client::Client;
 use crate::dial::DialError;
 use crate::error::Error;
-use crate::link::{Link, Linked};
+use crate::link::{Link, UnverifiedLink};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::{SeedableRng, TryCryptoRng, TryRng};
@@ -20,77 +20,77 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::path::Path;
 use symbolon_wire::{Code, v1};
 
-/// What surrounds the clients of one thread.
+/// The simulated clock and network of the clients on one thread.
 pub trait World: 'static {
-    /// Milliseconds since 1970.
+    /// Returns the simulated time in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
 
     /// Connects the client with this key to the node at `host`; `None` if nobody answers.
     fn connect(&self, host: &str, client_key: &Hash) -> BoxFuture<'static, Option<(Arc<dyn Line>, v1::Hello)>>;
 }
 
-/// An open connection.
+/// An open connection in the simulated network.
 pub trait Line: Send + Sync + 'static {
     /// Sends a request, and returns the answer.
     fn exchange(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, Lost>>;
 
-    /// Whether it is open, as far as the client can know.
+    /// Returns whether the connection is open, as far as the client can know.
     fn is_open(&self) -> bool;
 
-    /// Rises with every sign of life.
+    /// Returns a counter that rises with every sign of life.
     fn received(&self) -> u64;
 
-    /// The time that a message and its answer take.
+    /// Returns the round-trip time.
     fn rtt(&self) -> Duration;
 }
 
-/// Why no answer came.
+/// The reason why a simulated request got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     /// The request was not sent.
     NotSent,
-    /// It may have arrived.
+    /// The request may have arrived.
     Perhaps,
 }
 
 #[derive(Clone)]
-struct Installed {
+struct ThreadSimulation {
     world: Rc<dyn World>,
     rng: Rc<RefCell<ChaCha8Rng>>,
 }
 
 thread_local! {
-    static INSTALLED: RefCell<Option<Installed>> = const { RefCell::new(None) };
+    static INSTALLED: RefCell<Option<ThreadSimulation>> = const { RefCell::new(None) };
 }
 
-/// Clients of this thread live in `world`, until the guard is dropped.
+/// Makes the clients of this thread use `world`, until the guard is dropped.
 #[must_use = "the world lasts only while the guard lives"]
 pub fn install(seed: u64, world: impl World) -> Guard {
-    let installed = Installed {
+    let installed = ThreadSimulation {
         world: Rc::new(world),
         rng: Rc::new(RefCell::new(ChaCha8Rng::seed_from_u64(seed))),
     };
     Guard {
-        before: INSTALLED.replace(Some(installed)),
+        previous: INSTALLED.replace(Some(installed)),
     }
 }
 
 /// Restores the thread's previous world when dropped.
 pub struct Guard {
-    before: Option<Installed>,
+    previous: Option<ThreadSimulation>,
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        INSTALLED.replace(self.before.take());
+        INSTALLED.replace(self.previous.take());
     }
 }
 
-fn installed() -> Option<Installed> {
+fn installed() -> Option<ThreadSimulation> {
     INSTALLED.with_borrow(Clone::clone)
 }
 
-/// Whether this thread simulates: signatures are then deterministic.
+/// Returns whether this thread runs a simulation. Signatures are then deterministic.
 pub(crate) fn is_on() -> bool {
     INSTALLED.with_borrow(Option::is_some)
 }
@@ -104,7 +104,7 @@ pub(crate) fn connect(
     host: &str,
     client_key: &Hash,
     within: Duration,
-) -> Option<impl Future<Output = Result<Linked, DialError>> + Send + 'static> {
+) -> Option<impl Future<Output = Result<UnverifiedLink, DialError>> + Send + 'static> {
     let connecting = installed()?.world.connect(host, client_key);
     let host = host.to_owned();
     Some(async move {
@@ -119,7 +119,7 @@ pub(crate) fn connect(
             host,
             why: "shows no TLS key".to_owned(),
         })?;
-        Ok(Linked {
+        Ok(UnverifiedLink {
             link: Link::Simulated(line),
             tls_key,
             hello,
@@ -128,17 +128,17 @@ pub(crate) fn connect(
 }
 
 impl Client {
-    /// The latest version at `path`, as a write looks it up; 0: none.
+    /// Returns the latest version at `path`, as a write looks it up, or 0 if there is none.
     ///
     /// # Errors
     /// As [`Client::put`].
     pub async fn latest_version(&self, path: &str) -> Result<u64, Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
-        Ok(self.inner().resolve_quickly(&path).await?.latest)
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
+        Ok(self.inner().resolve_at_one_node(&path).await?.latest)
     }
 }
 
-/// The seed's generator, or the operating system's on other threads.
+/// A random generator that uses the simulation's seed, or the operating system on threads without a simulation.
 pub(crate) struct ThreadRandom;
 
 impl ThreadRandom {

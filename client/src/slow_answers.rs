@@ -1,22 +1,23 @@
-//! When to ask one more node: once the answers take unusually long. After a fixed delay, every node would be asked
-//! whenever all are busy, which makes them busier (Dean and Barroso, "The Tail at Scale", 2013, "Hedged requests").
+//! Hedged requests: one more node is asked once the answers take unusually long. With a fixed delay, every node would
+//! be asked whenever all are busy, which makes them busier (Dean and Barroso, "The Tail at Scale", 2013, "Hedged
+//! requests").
 
 use crate::Options;
 use crate::limits::{LARGE_SPARE_DELAY, SPARE_DELAY_MAX};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// One for each kind of request, because their usual times differ.
+/// The delays before an additional node is asked, one for each kind of request, because their usual times differ.
 #[derive(Debug)]
-pub(crate) struct Spares {
-    pub(crate) reads: Spare,
-    pub(crate) questions: Spare,
-    pub(crate) confirmations: Spare,
-    pub(crate) commands: Spare,
-    pub(crate) large_commands: Spare,
+pub(crate) struct HedgeDelays {
+    pub(crate) reads: HedgeDelay,
+    pub(crate) questions: HedgeDelay,
+    pub(crate) confirmations: HedgeDelay,
+    pub(crate) commands: HedgeDelay,
+    pub(crate) large_commands: HedgeDelay,
 }
 
-impl Spares {
+impl HedgeDelays {
     pub(crate) fn new(options: &Options) -> Self {
         let Options {
             spare_delay,
@@ -24,62 +25,63 @@ impl Spares {
             ..
         } = *options;
         Self {
-            reads: Spare::new(spare_delay),
-            questions: Spare::new(spare_delay),
-            confirmations: Spare::new(spare_delay),
-            commands: Spare::new(write_spare_delay),
-            large_commands: Spare::new(write_spare_delay.max(LARGE_SPARE_DELAY)),
+            reads: HedgeDelay::new(spare_delay),
+            questions: HedgeDelay::new(spare_delay),
+            confirmations: HedgeDelay::new(spare_delay),
+            commands: HedgeDelay::new(write_spare_delay),
+            large_commands: HedgeDelay::new(write_spare_delay.max(LARGE_SPARE_DELAY)),
         }
     }
 }
 
-/// How long the first answers to requests of one kind usually take.
+/// The delay before an additional node is asked, based on how long the first answers to one kind of request usually
+/// take.
 #[derive(Debug)]
-pub(crate) struct Spare {
-    least: Duration,
-    usual: Mutex<Option<Usual>>,
+pub(crate) struct HedgeDelay {
+    minimum: Duration,
+    stats: Mutex<Option<ResponseTimeStats>>,
 }
 
 /// Mean and deviation of the time to an answer, computed as RFC 6298 (section 2) does for round trips.
 #[derive(Debug, Clone, Copy)]
-struct Usual {
+struct ResponseTimeStats {
     mean: Duration,
-    spread: Duration,
+    deviation: Duration,
 }
 
-impl Spare {
-    /// The delay is never shorter than `least`.
-    pub(crate) fn new(least: Duration) -> Self {
+impl HedgeDelay {
+    /// Creates a delay that is never shorter than `minimum`.
+    pub(crate) fn new(minimum: Duration) -> Self {
         Self {
-            least,
-            usual: Mutex::new(None),
+            minimum,
+            stats: Mutex::new(None),
         }
     }
 
-    /// The delay before one more node is asked.
+    /// Returns the delay before one more node is asked.
     pub(crate) fn delay(&self) -> Duration {
-        let usual = *self.usual();
-        let unusual = usual.map_or(Duration::ZERO, |usual| usual.mean + usual.spread * 4);
-        unusual.min(SPARE_DELAY_MAX).max(self.least)
+        let stats = *self.stats();
+        let unusually_long = stats.map_or(Duration::ZERO, |stats| stats.mean + stats.deviation * 4);
+        unusually_long.min(SPARE_DELAY_MAX).max(self.minimum)
     }
 
     /// Records the time to the first answer. A single slow node does not count, because it is not the first.
     pub(crate) fn answered(&self, took: Duration) {
-        let mut usual = self.usual();
-        *usual = Some(match *usual {
-            None => Usual {
+        let mut stats = self.stats();
+        *stats = Some(match *stats {
+            None => ResponseTimeStats {
                 mean: took,
-                spread: took / 2,
+                deviation: took / 2,
             },
-            Some(Usual { mean, spread }) => Usual {
+            Some(ResponseTimeStats { mean, deviation }) => ResponseTimeStats {
                 mean: (mean * 7 + took) / 8,
-                spread: (spread * 3 + took.abs_diff(mean)) / 4,
+                deviation: (deviation * 3 + took.abs_diff(mean)) / 4,
             },
         });
     }
 
-    fn usual(&self) -> MutexGuard<'_, Option<Usual>> {
-        self.usual.lock().unwrap_or_else(PoisonError::into_inner)
+    fn stats(&self) -> MutexGuard<'_, Option<ResponseTimeStats>> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -95,7 +97,7 @@ mod tests {
 
     #[test]
     fn of_quick_nodes_a_spare_is_asked_after_the_least_time() {
-        let spare = Spare::new(LEAST);
+        let spare = HedgeDelay::new(LEAST);
         assert_eq!(spare.delay(), LEAST);
         for _ in 0..100 {
             spare.answered(ms(2));
@@ -105,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_spare_delay_grows_with_busy_nodes_up_to_a_maximum() {
-        let spare = Spare::new(LEAST);
+        let spare = HedgeDelay::new(LEAST);
         for took in [400, 600, 500, 550, 450, 500, 600, 400] {
             spare.answered(ms(took));
             assert!(spare.delay() > ms(600), "{:?}", spare.delay());
@@ -117,7 +119,7 @@ mod tests {
 
     #[test]
     fn the_spare_delay_falls_with_quick_nodes() {
-        let spare = Spare::new(LEAST);
+        let spare = HedgeDelay::new(LEAST);
         spare.answered(Duration::from_secs(3));
         let answers = std::iter::repeat_with(|| spare.answered(ms(1)));
         assert!(

@@ -1,8 +1,8 @@
 //! Submits commands, and distinguishes failures from unknown outcomes.
 //!
-//! A command counts once, by its nonce, so the same bytes may go to any node, any number of times. If a node may have
-//! proposed a command and gave no answer, only the outcome recorded under that nonce shows what happened; until then
-//! the caller is told that the outcome is unknown.
+//! A command is applied only once, by its nonce, so the same bytes may go to any node, any number of times. If a node
+//! may have proposed a command and gave no answer, only the outcome recorded under that nonce shows what happened.
+//! Until then, the client reports that the outcome is unknown.
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
@@ -10,8 +10,8 @@ use crate::limits::{COMMAND_LARGE_FROM, LARGE_WITHIN, RETRY_PAUSE, RETRY_PAUSE_M
 use crate::node::{Failure, Node};
 use crate::random;
 use crate::round::{Event, Round};
-use crate::slow_answers::Spare;
-use crate::verdict::{AttemptSummary, about_the_request, conclude, refusal};
+use crate::slow_answers::HedgeDelay;
+use crate::verdict::{AttemptSummary, is_about_request, error_from_failures, refusal};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ use symbolon_wire::{Code, Message, v1};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-/// What nodes must confirm before a write is answered.
+/// The level of confirmation that a write must reach before it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u32)]
 pub enum Level {
@@ -34,7 +34,7 @@ pub enum Level {
     Committed = 0,
     /// t+1 nodes have opened and checked their fragments.
     Verified = 1,
-    /// All nodes have.
+    /// All nodes have opened and checked their fragments.
     Full = 2,
 }
 
@@ -43,25 +43,25 @@ pub enum Level {
 pub struct Submitted {
     /// The node that answered.
     pub node: u16,
-    /// Its log index.
+    /// The log index of the command's entry.
     pub index: u64,
-    /// Its term.
+    /// The consensus term of that entry.
     pub term: u64,
-    /// The chain value there.
+    /// The chain value at that entry.
     pub chain: Hash,
-    /// The version that it made; 0 for kinds without.
+    /// The version that the command created, or 0 for kinds of command that create none.
     pub version: u64,
     /// The record hash of a write.
     pub record_hash: Option<Hash>,
-    /// The same bytes had been applied before; this is the outcome recorded then.
+    /// Whether the same bytes had been applied before. If so, this is the outcome recorded then.
     pub repeated: bool,
 }
 
 /// The result of submitting a command.
 pub(crate) enum Settled {
-    /// Applied.
+    /// The command was applied.
     Done(Submitted),
-    /// Recorded without effect, for this reason.
+    /// The command was recorded without effect, for this reason.
     Refused(Error),
 }
 
@@ -81,13 +81,13 @@ impl Client {
 
 impl Inner {
     /// Signs a command of this principal and submits it. Retries once if the estimate of log time was wrong.
-    pub(crate) async fn command(self: &Arc<Self>, what: &str, payload: Payload) -> Result<Submitted, Error> {
-        let mut again = true;
+    pub(crate) async fn command(self: &Arc<Self>, operation: &str, payload: Payload) -> Result<Submitted, Error> {
+        let mut may_retry = true;
         loop {
-            let command = self.signed(random::bytes(), payload.clone())?;
-            match self.submit(what, &command, Level::Committed).await? {
+            let command = self.signed_command(random::bytes(), payload.clone())?;
+            match self.submit(operation, &command, Level::Committed).await? {
                 Settled::Done(submitted) => return Ok(submitted),
-                Settled::Refused(error) if error.code == Code::Expired && std::mem::take(&mut again) => {
+                Settled::Refused(error) if error.code == Code::Expired && std::mem::take(&mut may_retry) => {
                     self.ask_the_time().await;
                 }
                 Settled::Refused(error) => return Err(error),
@@ -95,8 +95,8 @@ impl Inner {
         }
     }
 
-    /// A command of this principal under `nonce`, signed.
-    pub(crate) fn signed(&self, nonce: [u8; 32], payload: Payload) -> Result<v1::Command, Error> {
+    /// Builds and signs a command of this principal under `nonce`.
+    pub(crate) fn signed_command(&self, nonce: [u8; 32], payload: Payload) -> Result<v1::Command, Error> {
         let (roster, identity) = (&self.net.roster, &self.net.identity);
         let life_ms = u64::try_from(self.net.options.command_life.as_millis()).unwrap_or(u64::MAX);
         let expires_ms = self.clock.now_ms().saturating_add(life_ms);
@@ -111,7 +111,7 @@ impl Inner {
     }
 
     /// Waits until there is room for a large command among those in flight.
-    async fn room(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Error> {
+    async fn reserve_capacity(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Error> {
         if bytes <= COMMAND_LARGE_FROM {
             return Ok(None);
         }
@@ -125,73 +125,73 @@ impl Inner {
     /// Submits a command until it is settled or `write_within` has passed.
     pub(crate) async fn submit(
         self: &Arc<Self>,
-        what: &str,
+        operation: &str,
         command: &v1::Command,
         level: Level,
     ) -> Result<Settled, Error> {
         let bytes = command.encoded_len();
         if bytes > COMMAND_BYTES_MAX {
-            let told = format!("cannot {what}: {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed");
-            return Err(Error::new(Code::TooLarge, told));
+            let message = format!("cannot {operation}: {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed");
+            return Err(Error::new(Code::TooLarge, message));
         }
-        let malformed = |refused: CommandError| Error::new(Code::Malformed, format!("cannot {what}: {refused}"));
+        let malformed = |error: CommandError| Error::new(Code::Malformed, format!("cannot {operation}: {error}"));
         let id = CommandId::of(command).map_err(malformed)?;
-        let _room = self.room(bytes).await?;
+        let _room = self.reserve_capacity(bytes).await?;
         let within = self.net.options.within(self.net.options.write_within);
         let until = Instant::now() + within;
         // Reserve time to learn whether the write is committed, in case too few nodes confirm the requested level.
         let confirmed_until = until - TOLD_WITHIN.min(within / 4);
-        let (mut doubt, mut pause, mut asked) = (false, RETRY_PAUSE, level);
+        let (mut may_be_proposed, mut pause, mut requested_level) = (false, RETRY_PAUSE, level);
         let mut inner = Arc::clone(self);
         loop {
-            let bytes = submission(command, asked);
-            let offered_until = if asked == Level::Committed {
+            let bytes = encode_submission(command, requested_level);
+            let offered_until = if requested_level == Level::Committed {
                 until
             } else {
                 confirmed_until
             };
-            let mut offered = inner.offer(&bytes, asked, offered_until).await;
-            doubt |= offered.doubt;
+            let mut offered = inner.offer(&bytes, requested_level, offered_until).await;
+            may_be_proposed |= offered.may_be_proposed;
             if let Some((mut node, mut recorded)) = offered.answer.take() {
                 let confirmed = match recorded.leaves_record() {
-                    true => inner.confirmed(&id, node, &recorded, until).await,
-                    false => match inner.seconded(&id, &bytes, (node, &mut recorded), until).await {
-                        SecondOpinion::Alike => Ok(()),
-                        SecondOpinion::Nobody(failures) => Err(failures),
-                        SecondOpinion::Otherwise(other, answer) => {
-                            doubt = true;
-                            inner.disbelieve(node);
+                    true => inner.confirm_outcome(&id, node, &recorded, until).await,
+                    false => match inner.confirm_refusal(&id, &bytes, (node, &mut recorded), until).await {
+                        SecondOpinion::Confirmed => Ok(()),
+                        SecondOpinion::TooFewAnswers(failures) => Err(failures),
+                        SecondOpinion::Overruled(other, answer) => {
+                            may_be_proposed = true;
+                            inner.deprioritize_node(node);
                             (node, recorded) = (other, answer);
                             Ok(())
                         }
                     },
                 };
-                let Err(contrary) = confirmed else {
-                    let reached = if asked == level {
-                        inner.reached(asked, &bytes, (node, &recorded), offered_until).await
+                let Err(contradictions) = confirmed else {
+                    let reached = if requested_level == level {
+                        inner.confirm_level(requested_level, &bytes, (node, &recorded), offered_until).await
                     } else {
                         Err(None)
                     };
-                    let settled = settle(what, command, node, recorded, doubt)?;
+                    let settled = settle(operation, command, node, recorded, may_be_proposed)?;
                     return match reached {
                         Ok(()) => Ok(settled),
-                        Err(gone) => Err(unconfirmed(what, settled, gone)),
+                        Err(gone) => Err(level_unconfirmed_error(operation, settled, gone)),
                     };
                 };
                 // The node may have lied and not passed the command on: offer it to the others.
-                doubt = true;
-                inner.disbelieve(node);
-                offered.failures.push((node, claimed(&recorded)));
-                offered.failures.extend(contrary);
+                may_be_proposed = true;
+                inner.deprioritize_node(node);
+                offered.failures.push((node, unconfirmed_claim(&recorded)));
+                offered.failures.extend(contradictions);
             }
-            if asked != Level::Committed && offered.failures.iter().any(|(_, failure)| late(failure)) {
+            if requested_level != Level::Committed && offered.failures.iter().any(|(_, failure)| is_timeout(failure)) {
                 // The level was not confirmed in time. Sending the same bytes again shows whether the write is
                 // committed.
-                asked = Level::Committed;
+                requested_level = Level::Committed;
                 continue;
             }
-            // The same bytes may go to any node, also to one that has come since.
-            if let Some(next) = inner.moved_on().await {
+            // The same bytes may go to any node, even to one that has joined since.
+            if let Some(next) = inner.follow_roster_change().await {
                 inner = next;
                 continue;
             }
@@ -200,19 +200,19 @@ impl Inner {
                 .iter()
                 .filter(|(_, failure)| refusal(failure).is_some())
                 .count();
-            let over = Instant::now() + pause >= until || refusals >= inner.blocking();
-            if over && doubt {
-                return Err(unknown(what, command, &offered.failures));
+            let is_final = Instant::now() + pause >= until || refusals >= inner.blocking_refusals();
+            if is_final && may_be_proposed {
+                return Err(unknown_outcome_error(operation, command, &offered.failures));
             }
-            if over {
-                let tried = AttemptSummary {
-                    what,
+            if is_final {
+                let summary = AttemptSummary {
+                    operation_name: operation,
                     needed: 1,
                     answered: 0,
                     threshold: inner.threshold(),
-                    blocking: inner.blocking(),
+                    blocking_refusals: inner.blocking_refusals(),
                 };
-                return Err(conclude(&tried, offered.failures, Vec::new()));
+                return Err(error_from_failures(&summary, offered.failures, Vec::new()));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
@@ -220,8 +220,8 @@ impl Inner {
     }
 
     /// Offers the bytes to one node after the other, the leader first; asks one more whenever an answer takes long.
-    async fn offer(self: &Arc<Self>, bytes: &Bytes, level: Level, until: Instant) -> Offered {
-        let (within, spare) = self.pace(bytes);
+    async fn offer(self: &Arc<Self>, bytes: &Bytes, level: Level, until: Instant) -> OfferResult {
+        let (within, spare) = self.timing_for(bytes);
         let ask = |node: Arc<Node>| {
             let bytes = bytes.clone();
             // The time left now: the nodes asked before have used some of it.
@@ -230,25 +230,25 @@ impl Inner {
                 Level::Committed => left.min(within),
                 Level::Verified | Level::Full => left,
             };
-            async move { take(&node, bytes, within).await }
+            async move { submit_to_node(&node, bytes, within).await }
         };
         let mut round = Round::new(self.leader_first(), spare);
         round.ask(ask);
-        let mut offered = Offered {
+        let mut offered = OfferResult {
             answer: None,
             failures: Vec::new(),
-            doubt: false,
+            may_be_proposed: false,
         };
         loop {
             match round.next().await {
                 Event::From(node, Ok(submitted)) => {
                     // Other nodes that were offered the command may have proposed it before.
-                    offered.doubt |= round.pending() > 0;
+                    offered.may_be_proposed |= round.pending() > 0;
                     offered.answer = Some((node, submitted));
                     return offered;
                 }
                 Event::From(node, Err(failure)) => {
-                    offered.doubt |= doubtful(&failure);
+                    offered.may_be_proposed |= may_have_been_proposed(&failure);
                     offered.failures.push((node, failure));
                     round.ask(ask);
                 }
@@ -260,51 +260,52 @@ impl Inner {
         }
     }
 
-    /// How long a node may take to answer a command of this size, and when another is asked as well.
-    fn pace(&self, bytes: &Bytes) -> (Duration, &Spare) {
+    /// Returns how long a node may take to answer a command of this size, and the delay before another node is asked as
+    /// well.
+    fn timing_for(&self, bytes: &Bytes) -> (Duration, &HedgeDelay) {
         let options = &self.net.options;
         match bytes.len() > COMMAND_LARGE_FROM {
-            true => (options.request_timeout.max(LARGE_WITHIN), &self.spares.large_commands),
-            false => (options.request_timeout, &self.spares.commands),
+            true => (options.request_timeout.max(LARGE_WITHIN), &self.hedge_delays.large_commands),
+            false => (options.request_timeout, &self.hedge_delays.commands),
         }
     }
 
-    /// Asks t - 1 other nodes about a refusal that leaves no record. If the refusal is invented, its inventor could
-    /// still log the command later; so the others get the command too, and each reports what comes of it. An answer
-    /// that differs must be confirmed, because that node may lie as well.
-    async fn seconded(
+    /// Asks t - 1 other nodes about a refusal that leaves no record. If a node invented the refusal, it could still log
+    /// the command later, so the other nodes get the command too, and each reports its outcome. An answer that differs
+    /// must be confirmed, because that node may lie as well.
+    async fn confirm_refusal(
         self: &Arc<Self>,
         id: &CommandId,
         bytes: &Bytes,
-        (by, refused): (u16, &mut Recorded),
+        (claimant, refused): (u16, &mut Recorded),
         until: Instant,
     ) -> SecondOpinion {
         let mut needed = self.threshold().saturating_sub(1);
-        let (within, spare) = self.pace(bytes);
+        let (within, spare) = self.timing_for(bytes);
         let ask = |node: Arc<Node>| {
             let bytes = bytes.clone();
             let left = until.saturating_duration_since(Instant::now());
-            async move { take(&node, bytes, left.min(within)).await }
+            async move { submit_to_node(&node, bytes, left.min(within)).await }
         };
-        let mut round = Round::new(self.ranked(&[by]), spare);
+        let mut round = Round::new(self.ranked_nodes(&[claimant]), spare);
         for _ in 0..needed {
             round.ask(ask);
         }
         let mut failures = Vec::new();
         while needed > 0 {
             match round.next().await {
-                Event::From(_, Ok(answer)) if refused.is_refused_alike(&answer) => {
-                    refused.forget_other_advice(&answer);
+                Event::From(_, Ok(answer)) if refused.is_same_refusal(&answer) => {
+                    refused.drop_unconfirmed_advice(&answer);
                     needed -= 1;
                 }
                 Event::From(node, Ok(answer)) => {
-                    failures.push((node, claimed(&answer)));
+                    failures.push((node, unconfirmed_claim(&answer)));
                     if answer.leaves_record() {
-                        let Err(contrary) = self.confirmed(id, node, &answer, until).await else {
-                            return SecondOpinion::Otherwise(node, answer);
+                        let Err(contradictions) = self.confirm_outcome(id, node, &answer, until).await else {
+                            return SecondOpinion::Overruled(node, answer);
                         };
-                        self.disbelieve(node);
-                        failures.extend(contrary);
+                        self.deprioritize_node(node);
+                        failures.extend(contradictions);
                     }
                     round.ask(ask);
                 }
@@ -315,16 +316,16 @@ impl Inner {
                 Event::Slow => {
                     round.ask(ask);
                 }
-                Event::Idle => return SecondOpinion::Nobody(failures),
+                Event::Idle => return SecondOpinion::TooFewAnswers(failures),
             }
         }
-        SecondOpinion::Alike
+        SecondOpinion::Confirmed
     }
 
     /// Asks a node last for a while, because others do not confirm its answer.
-    fn disbelieve(&self, index: u16) {
+    fn deprioritize_node(&self, index: u16) {
         if let Some(node) = self.node(index) {
-            node.distrust();
+            node.deprioritize();
         }
         let _ = self
             .leader
@@ -333,13 +334,13 @@ impl Inner {
 
     fn leader_first(&self) -> Vec<Arc<Node>> {
         let leader = self.leader.load(Ordering::Relaxed);
-        let mut nodes = self.ranked(&[]);
+        let mut nodes = self.ranked_nodes(&[]);
         nodes.sort_by_key(|node| (node.rank().0, node.index != leader));
         nodes
     }
 }
 
-fn submission(command: &v1::Command, level: Level) -> Bytes {
+fn encode_submission(command: &v1::Command, level: Level) -> Bytes {
     let submit = v1::Submit {
         command: Some(command.clone()),
         level: level as u32,
@@ -348,33 +349,33 @@ fn submission(command: &v1::Command, level: Level) -> Bytes {
 }
 
 /// Converts the recorded outcome for the caller.
-fn settle(what: &str, command: &v1::Command, node: u16, recorded: Recorded, doubt: bool) -> Result<Settled, Error> {
+fn settle(operation: &str, command: &v1::Command, node: u16, recorded: Recorded, may_be_proposed: bool) -> Result<Settled, Error> {
     match recorded {
         Recorded::Done(submitted) => Ok(Settled::Done(submitted)),
         // Apply checks these before it looks up the nonce, so an earlier copy may have been applied all the same.
         Recorded::Refused { error, index }
-            if doubt && matches!(error.code, Code::Expired | Code::UnknownKey | Code::BadSignature) =>
+            if may_be_proposed && matches!(error.code, Code::Expired | Code::UnknownKey | Code::BadSignature) =>
         {
             let refused = Failure::Refused {
                 error,
                 state_index: index,
             };
-            Err(unknown(what, command, &[(node, refused)]))
+            Err(unknown_outcome_error(operation, command, &[(node, refused)]))
         }
         Recorded::Refused { error, .. } => Ok(Settled::Refused(error)),
     }
 }
 
-/// The error for a write that is committed, but not confirmed by as many nodes as requested. `gone` is a node that says
-/// that the version does not exist any more.
-fn unconfirmed(what: &str, settled: Settled, gone: Option<u16>) -> Error {
+/// Returns the error for a write that is committed, but not confirmed by as many nodes as requested. `gone` is a node
+/// that says that the version does not exist any more.
+fn level_unconfirmed_error(operation: &str, settled: Settled, gone: Option<u16>) -> Error {
     match settled {
         Settled::Refused(error) => error,
         Settled::Done(done) => {
             let Submitted { version, index, .. } = done;
             Error::new(
                 Code::Timeout,
-                format!("too few nodes have confirmed in time that they can {what}"),
+                format!("too few nodes have confirmed in time that they can {operation}"),
             )
             .because(match gone {
                 None => format!("it stands all the same, as version {version}, at log index {index}"),
@@ -387,22 +388,22 @@ fn unconfirmed(what: &str, settled: Settled, gone: Option<u16>) -> Error {
     }
 }
 
-/// What other nodes say of a command that one node refuses.
+/// The other nodes' verdict on a command that one node refuses.
 enum SecondOpinion {
-    /// Enough others refuse it too.
-    Alike,
-    /// This node has a record of it, which t nodes confirm.
-    Otherwise(u16, Recorded),
+    /// Enough other nodes refuse the command too.
+    Confirmed,
+    /// This node has a record of the command, which t nodes confirm.
+    Overruled(u16, Recorded),
     /// Too few nodes answer.
-    Nobody(Vec<(u16, Failure)>),
+    TooFewAnswers(Vec<(u16, Failure)>),
 }
 
 /// The result of offering a command to the nodes.
-struct Offered {
+struct OfferResult {
     answer: Option<(u16, Recorded)>,
     failures: Vec<(u16, Failure)>,
     /// Whether a node may have proposed the command without reporting the outcome.
-    doubt: bool,
+    may_be_proposed: bool,
 }
 
 /// The recorded outcome of a command, as one node reports it.
@@ -412,7 +413,7 @@ pub(crate) enum Recorded {
 }
 
 impl Recorded {
-    /// The log index of the record, as the node reports it.
+    /// Returns the log index of the record, as the node reports it.
     pub(crate) fn index(&self) -> u64 {
         match self {
             Self::Done(submitted) => submitted.index,
@@ -420,7 +421,7 @@ impl Recorded {
         }
     }
 
-    /// Whether other nodes have a record of it too.
+    /// Returns whether this outcome leaves a record that other nodes have too.
     fn leaves_record(&self) -> bool {
         match self {
             Self::Done(_) => true,
@@ -428,37 +429,37 @@ impl Recorded {
         }
     }
 
-    /// Whether another node refuses it for the same reason, without a record.
-    fn is_refused_alike(&self, other: &Self) -> bool {
+    /// Returns whether another node refuses the command for the same reason, without a record.
+    fn is_same_refusal(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Refused { error, .. }, Self::Refused { error: said, .. }) => {
-                said.code == error.code && may_leave_no_record(said.code)
+            (Self::Refused { error, .. }, Self::Refused { error: other_error, .. }) => {
+                other_error.code == error.code && may_leave_no_record(other_error.code)
             }
             _ => false,
         }
     }
 
-    /// People follow this advice like a command, so it stays only if both nodes give it.
-    fn forget_other_advice(&mut self, other: &Self) {
-        if let (Self::Refused { error, .. }, Self::Refused { error: said, .. }) = (self, other)
-            && said.next != error.next
+    /// Removes the error's advice unless both nodes give it, because people follow such advice like a command.
+    fn drop_unconfirmed_advice(&mut self, other: &Self) {
+        if let (Self::Refused { error, .. }, Self::Refused { error: other_error, .. }) = (self, other)
+            && other_error.next != error.next
         {
             error.next = None;
         }
     }
 
-    /// Whether another node has recorded the same outcome.
-    pub(crate) fn is_that_of(&self, other: &v1::RecordedOutcome) -> bool {
+    /// Returns whether another node has recorded the same outcome.
+    pub(crate) fn matches_outcome(&self, other: &v1::RecordedOutcome) -> bool {
         let Some(outcome) = &other.outcome else { return false };
         match self {
             Self::Done(done) => {
                 let hash = done.record_hash.as_ref().map_or(&[][..], |hash| &hash[..]);
-                let same = outcome.code == 0 && outcome.version == done.version && outcome.record_hash == hash;
+                let is_same_result = outcome.code == 0 && outcome.version == done.version && outcome.record_hash == hash;
                 // A repeated command may be reported at its own index, if the node keeps no chain value for the first
                 // one.
-                let place = outcome.index == done.index || done.repeated && outcome.index < done.index;
+                let is_same_index = outcome.index == done.index || done.repeated && outcome.index < done.index;
                 let forked = outcome.index == done.index && !other.chain.is_empty() && other.chain != done.chain[..];
-                same && place && !forked
+                is_same_result && is_same_index && !forked
             }
             Self::Refused { error, .. } => {
                 let recorded = Error::from_outcome(outcome.clone());
@@ -469,30 +470,30 @@ impl Recorded {
     }
 }
 
-/// The failure for an answer that other nodes do not confirm.
-fn claimed(recorded: &Recorded) -> Failure {
-    let what = match recorded {
+/// Returns the failure for an answer that other nodes do not confirm.
+fn unconfirmed_claim(recorded: &Recorded) -> Failure {
+    let message = match recorded {
         Recorded::Done(_) => "says that it was applied",
         Recorded::Refused { .. } => "says that it was refused",
     };
-    let what = format!("{what} at log index {}, which too few others confirm", recorded.index());
-    Failure::Unanswered(Error::new(Code::OutcomeUnknown, what))
+    let message = format!("{message} at log index {}, which too few others confirm", recorded.index());
+    Failure::Unanswered(Error::new(Code::OutcomeUnknown, message))
 }
 
-fn late(failure: &Failure) -> bool {
+fn is_timeout(failure: &Failure) -> bool {
     failure.error().code == Code::Timeout
 }
 
 /// Sends the bytes of a command to one node.
-pub(crate) async fn take(node: &Arc<Node>, bytes: Bytes, within: Duration) -> Result<Recorded, Failure> {
+pub(crate) async fn submit_to_node(node: &Arc<Node>, bytes: Bytes, within: Duration) -> Result<Recorded, Failure> {
     let at_fault = || Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer));
     match node.request(bytes, within).await {
-        Ok(answered) => match answered.answer {
-            Answer::Submitted(reply) => recorded(node.index, reply).ok_or_else(at_fault),
+        Ok(response) => match response.answer {
+            Answer::Submitted(reply) => parse_submitted(node.index, reply).ok_or_else(at_fault),
             _ => Err(at_fault()),
         },
         // A refusal with a log index is what apply recorded there; other refusals came before anything was proposed.
-        Err(Failure::Refused { error, state_index }) if state_index > 0 && about_the_request(error.code) => {
+        Err(Failure::Refused { error, state_index }) if state_index > 0 && is_about_request(error.code) => {
             Ok(Recorded::Refused {
                 error,
                 index: state_index,
@@ -502,8 +503,8 @@ pub(crate) async fn take(node: &Arc<Node>, bytes: Bytes, within: Duration) -> Re
     }
 }
 
-/// `None` if the answer is invalid: without an outcome, or with a hash of the wrong length.
-fn recorded(node: u16, reply: v1::Submitted) -> Option<Recorded> {
+/// Parses a node's answer to a command. Returns `None` if it has no outcome, or a hash of the wrong length.
+fn parse_submitted(node: u16, reply: v1::Submitted) -> Option<Recorded> {
     let outcome = reply.outcome?;
     if outcome.code != 0 {
         return Some(Recorded::Refused {
@@ -526,8 +527,8 @@ fn recorded(node: u16, reply: v1::Submitted) -> Option<Recorded> {
     }))
 }
 
-/// Whether the node may have proposed the command although it reported a failure or did not answer.
-fn doubtful(failure: &Failure) -> bool {
+/// Returns whether the node may have proposed the command although it reported a failure or did not answer.
+fn may_have_been_proposed(failure: &Failure) -> bool {
     match failure {
         Failure::NotSent(_) => false,
         Failure::Unanswered(_) | Failure::AtFault(_) => true,
@@ -537,14 +538,14 @@ fn doubtful(failure: &Failure) -> bool {
     }
 }
 
-fn unknown(what: &str, command: &v1::Command, failures: &[(u16, Failure)]) -> Error {
-    let mut error = Error::new(Code::OutcomeUnknown, format!("cannot tell whether it came to {what}"))
-        .next("send the same bytes again: they count once");
+fn unknown_outcome_error(operation: &str, command: &v1::Command, failures: &[(u16, Failure)]) -> Error {
+    let mut error = Error::new(Code::OutcomeUnknown, format!("cannot tell whether the request to {operation} was applied"))
+        .next("send the same bytes again: they are applied only once");
     for (node, failure) in failures {
-        let told = failure.error();
+        let node_error = failure.error();
         error
             .because
-            .push(format!("node {node}: {} {}", told.code, told.message));
+            .push(format!("node {node}: {} {}", node_error.code, node_error.message));
     }
     error.unknown_outcome_command = Some(command.encode_to_vec().into());
     error

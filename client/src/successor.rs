@@ -1,4 +1,4 @@
-//! The next roster, on its way into force: operators have signed it, and its nodes do so one after the other.
+//! The successor roster before it becomes active: operators have signed it, and its nodes sign it one after the other.
 
 use crate::client::{Client, Inner};
 use crate::dial::DialError;
@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::link;
 use crate::node::Failure;
 use crate::query::{ask, encode};
-use crate::verdict::{AttemptSummary, conclude};
+use crate::verdict::{AttemptSummary, error_from_failures};
 use std::sync::Arc;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sign::VerifyingKey;
@@ -16,7 +16,7 @@ use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, Message, v1};
 
 impl Client {
-    /// The address of the cluster as its nodes stand now.
+    /// Returns the address of the cluster with its current nodes.
     #[must_use]
     pub fn endpoint(&self) -> Endpoint {
         let rosters = &self.inner().net.rosters;
@@ -24,7 +24,8 @@ impl Client {
         Endpoint::new(hosts.collect(), rosters.genesis().hash)
     }
 
-    /// The lowest index that no node has had or followed: an index is never given away.
+    /// Returns the next unused node index, which is one above the highest that any roster has had. An index is never
+    /// reused.
     #[must_use]
     pub fn free_index(&self) -> u16 {
         let rosters = &self.inner().net.rosters;
@@ -32,7 +33,7 @@ impl Client {
         highest.unwrap_or_default().saturating_add(1)
     }
 
-    /// The next roster, with the operators' signatures checked; `None` if there is none.
+    /// Returns the next roster, after checking the operators' signatures, or `None` if there is none.
     ///
     /// # Errors
     /// Node errors as for [`Client::get`].
@@ -42,26 +43,27 @@ impl Client {
         let request = Kind::Rosters(v1::RostersRequest {
             after: rosters.newest().version,
         });
-        let shown = |reply: v1::RostersReply| {
+        let verify = |reply: v1::RostersReply| {
             let next = reply.successor.as_ref()?;
-            // A node cannot make one up: it lacks the operators' signatures.
+            // A node cannot forge one, because it lacks the operators' signatures.
             rosters.successor(next, &AwsLc).ok()
         };
-        inner.any("ask for the next roster", &request, shown).await
+        inner.ask_until_accepted("ask for the next roster", &request, verify).await
     }
 
-    /// Whether a node answers at this address, and proves who it is.
+    /// Checks that the node answers at this address and proves its identity.
     ///
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`].
     pub async fn reaches(&self, node: u16, address: &str) -> Result<(), Error> {
         match self.inner().nodes.iter().find(|known| known.index == node) {
-            Some(known) => known.dial_host(address).await.map(drop),
+            Some(member) => member.dial_host(address).await.map(drop),
             None => Err(Error::new(Code::NotTheNode, format!("the cluster has no node {node}"))),
         }
     }
 
-    /// Whether a node that waits to join answers at the address of its entry, and proves that it has the entry's identity key.
+    /// Checks that a node that waits to join answers at the address of its entry, and proves that it has the entry's
+    /// identity key.
     ///
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`]; [`Code::Malformed`] for an invalid entry.
@@ -78,7 +80,7 @@ impl Client {
         }
     }
 
-    /// The next roster with these nodes, for operators to sign.
+    /// Drafts the next roster with these nodes, for operators to sign.
     ///
     /// # Errors
     /// As [`Client::operators`].
@@ -102,9 +104,9 @@ impl Client {
     /// As [`Client::successor`]; the node's own refusal.
     pub async fn sign_successor(&self, signed: v1::SuccessorSigned) -> Result<(), Error> {
         let request = Kind::SuccessorSigned(signed);
-        let taken = |_: v1::Reported| Some(());
+        let accept = |_: v1::Reported| Some(());
         let inner = self.inner();
-        inner.any("sign the next roster", &request, taken).await.map(drop)
+        inner.ask_until_accepted("sign the next roster", &request, accept).await.map(drop)
     }
 
     /// Submits the next roster, which enough operators have signed. The same one may be submitted again.
@@ -113,35 +115,36 @@ impl Client {
     /// The recorded refusal; node errors as for [`Client::get`].
     pub async fn propose_successor(&self, step: v1::RosterStep) -> Result<(), Error> {
         let request = Kind::Successor(step);
-        let taken = |_: v1::Submitted| Some(());
+        let accept = |_: v1::Submitted| Some(());
         let inner = self.inner();
-        inner.any("submit the next roster", &request, taken).await.map(drop)
+        inner.ask_until_accepted("submit the next roster", &request, accept).await.map(drop)
     }
 }
 
 impl Inner {
-    /// Asks one node after the other until `take` takes an answer. `None` if there were only others.
-    async fn any<R, T>(
+    /// Asks one node after the other until `accept` accepts an answer. Returns `None` if nodes answered but no answer was
+    /// accepted.
+    async fn ask_until_accepted<R, T>(
         self: &Arc<Self>,
-        what: &str,
+        operation: &str,
         request: &Kind,
-        take: impl Fn(R) -> Option<T>,
+        accept: impl Fn(R) -> Option<T>,
     ) -> Result<Option<T>, Error>
     where
-        R: crate::query::OfKind,
+        R: crate::query::FromAnswer,
     {
         let (mut failures, mut answered) = (Vec::new(), 0);
-        for node in self.ranked(&[]) {
+        for node in self.ranked_nodes(&[]) {
             let index = node.index;
             match ask::<R>(node, encode(request.clone()), self.net.options.request_timeout).await {
                 Ok(reply) => {
                     answered += 1;
-                    if let Some(taken) = take(reply) {
-                        return Ok(Some(taken));
+                    if let Some(value) = accept(reply) {
+                        return Ok(Some(value));
                     }
                 }
-                // What one node refuses for a reason, the others refuse too.
-                Err(Failure::Refused { error, .. }) if crate::verdict::about_the_request(error.code) => {
+                // If one node refuses the request itself, the others refuse it too.
+                Err(Failure::Refused { error, .. }) if crate::verdict::is_about_request(error.code) => {
                     return Err(error);
                 }
                 Err(failure) => failures.push((index, failure)),
@@ -150,13 +153,13 @@ impl Inner {
         if answered > 0 {
             return Ok(None);
         }
-        let tried = AttemptSummary {
-            what,
+        let summary = AttemptSummary {
+            operation_name: operation,
             needed: 1,
             answered,
             threshold: self.threshold(),
-            blocking: self.blocking(),
+            blocking_refusals: self.blocking_refusals(),
         };
-        Err(conclude(&tried, failures, Vec::new()))
+        Err(error_from_failures(&summary, failures, Vec::new()))
     }
 }

@@ -1,4 +1,4 @@
-//! All secrets below a folder, as far as the caller may list them.
+//! Lists all secrets below a folder, as far as the caller may list them.
 
 use symbolon_wire::Code;
 use symbolon_wire::limits::LIST_MAX;
@@ -8,12 +8,12 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
-    /// The paths of all secrets below `folder`, in order. It is empty for the root.
+    /// Returns the sorted paths of all secrets below `folder`, which is empty for the root.
     ///
     /// # Errors
     /// As [`Client::list`].
     pub async fn secrets_below(&self, folder: &str) -> Result<Vec<Path>, Error> {
-        let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+        let (mut paths, mut folders) = (Vec::new(), vec![folder.to_owned()]);
         while let Some(folder) = folders.pop() {
             let mut after = String::new();
             loop {
@@ -26,7 +26,7 @@ impl Client {
                     match entry.folder {
                         true => folders.push(path),
                         false => {
-                            found.push(Path::parse(&path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?)
+                            paths.push(Path::parse(&path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?)
                         }
                     }
                 }
@@ -36,7 +36,7 @@ impl Client {
                 }
             }
         }
-        found.sort();
-        Ok(found)
+        paths.sort();
+        Ok(paths)
     }
 }

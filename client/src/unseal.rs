@@ -21,7 +21,7 @@ use symbolon_wire::unseal::{BadKeys, EXPORTER_LABEL, Keys, channel_bytes, encode
 use symbolon_wire::{Code, v1};
 
 use crate::client::{Options, fetch_roster};
-use crate::dial::{Dialer, Dialled, handshake_error};
+use crate::dial::{Dialer, UnverifiedConnection, handshake_error};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, Misdeed};
 use crate::identity::Identity;
@@ -33,44 +33,44 @@ pub struct Unsealer {
     identity: Arc<Identity>,
     dialer: Dialer,
     options: Options,
-    /// A share that was kept on paper; it replaces the identity's.
-    paper: Option<Secret<32>>,
-    /// Nodes that are not visited.
+    /// A share that was kept on paper. It replaces the identity's share.
+    paper_share: Option<Secret<32>>,
+    /// The nodes that operators declared lost, which are not contacted.
     lost: BTreeSet<u16>,
-    /// The hosts of the cluster's address. Nodes that have moved are there before the roster says so.
+    /// The hosts of the cluster's address. A node that has moved is reachable there before the roster says so.
     hosts: Vec<String>,
 }
 
-/// The state of one node.
+/// The state of one node's unsealing.
 #[derive(Debug, Clone)]
 pub struct Unsealing {
-    /// Whether its keys are open.
+    /// Whether the node is unsealed.
     pub open: bool,
-    /// Whether its configuration requires operators.
+    /// Whether the node's configuration requires operators to unseal it.
     pub by_operators: bool,
-    /// Operators' keys that it has, by ascending generation. Without any, its token alone opens it.
+    /// The operators' keys that the node has, by ascending generation. Without any, its HSM token alone unseals it.
     pub keys: Vec<KeysSeen>,
 }
 
-/// Operators' keys as one node has them.
+/// One generation of the operators' unseal keys, with one node's progress on them.
 #[derive(Debug, Clone)]
 pub struct KeysSeen {
-    /// The keys.
+    /// The operators' unseal keys.
     pub keys: Keys,
-    /// Places of the holders whose parts the node has now.
+    /// The positions of the holders whose parts the node has now.
     pub given: Vec<u16>,
-    /// Places of the holders whose shares the node has seen work.
+    /// The positions of the holders whose shares the node has seen work.
     pub confirmed: Vec<u16>,
-    /// Whether they open the node from now on.
+    /// Whether these keys unseal the node from now on.
     pub opens: bool,
-    /// The point for which a sealed node wants parts too, until the keys have been tested.
+    /// The additional point for which a sealed node wants parts, until the keys have been tested.
     drawn: Option<NodePoint>,
-    /// Places of the holders whose parts the node does not need while it is open.
-    had: Vec<u16>,
+    /// The positions of the holders whose parts the node does not need while it is unsealed.
+    already_provided: Vec<u16>,
 }
 
 impl KeysSeen {
-    /// How many more parts open the node with these keys; `None` if they do not open it.
+    /// Returns how many more parts are needed to unseal the node with these keys, or `None` if they do not unseal it.
     #[must_use]
     pub fn missing(&self) -> Option<usize> {
         let opens = self.opens || self.drawn.is_some();
@@ -78,7 +78,7 @@ impl KeysSeen {
     }
 }
 
-/// A part that a node wants: of which share, and for which point.
+/// A part that a node wants, given by the keys, the share, and the point that it is for.
 type RequestedPart<'a> = (&'a Keys, &'a Share, Option<&'a NodePoint>);
 
 impl Unsealer {
@@ -101,9 +101,9 @@ impl Unsealer {
         Ok(Self {
             roster,
             identity,
-            dialer: Dialer::speaking(ALPN_UNSEAL),
+            dialer: Dialer::with_protocol(ALPN_UNSEAL),
             options,
-            paper: None,
+            paper_share: None,
             lost: BTreeSet::new(),
             hosts: endpoint.hosts().to_vec(),
         })
@@ -113,15 +113,15 @@ impl Unsealer {
     #[must_use]
     pub fn with_paper(self, share: Secret<32>) -> Self {
         Self {
-            paper: Some(share),
+            paper_share: Some(share),
             ..self
         }
     }
 
-    /// Whether it uses a share that was kept on paper.
+    /// Returns whether the operator uses a share that was kept on paper.
     #[must_use]
     pub fn has_paper(&self) -> bool {
-        self.paper.is_some()
+        self.paper_share.is_some()
     }
 
     /// Leaves out nodes that operators declared lost.
@@ -131,13 +131,13 @@ impl Unsealer {
         Self { lost, ..self }
     }
 
-    /// This operator's share of `keys`; `None` if there is none.
+    /// Returns this operator's share of `keys`, or `None` if there is none.
     ///
     /// # Errors
     /// [`Code::AuthorAtFault`] if another holder cheated when the keys were made.
     pub fn share(&self, keys: &Keys) -> Result<Option<Share>, Error> {
-        if let Some(paper) = &self.paper {
-            return Ok(keys.find_share(paper));
+        if let Some(paper_share) = &self.paper_share {
+            return Ok(keys.find_share(paper_share));
         }
         keys.share(&AwsLc, self.identity.key()).map_err(|wrong| {
             let dealer = keys.holder(wrong.dealer).map_or("a holder", |holder| &holder.name);
@@ -149,13 +149,13 @@ impl Unsealer {
         })
     }
 
-    /// The verified roster.
+    /// Returns the verified roster.
     #[must_use]
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// The operator's name.
+    /// Returns the operator's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.identity.name()
@@ -173,7 +173,7 @@ impl Unsealer {
             needed,
             &operators.list,
         );
-        proposed.map_err(|bad| Error::new(Code::Usage, bad.to_string()))
+        proposed.map_err(|error| Error::new(Code::Usage, error.to_string()))
     }
 
     /// Adds this operator's contribution to new `keys`.
@@ -182,13 +182,13 @@ impl Unsealer {
     /// [`Code::BadSignature`] if this operator is not among their holders.
     pub fn take_part(&self, keys: &mut Keys) -> Result<(), Error> {
         let name = self.identity.name();
-        let stranger = |_: BadKeys| Error::new(Code::BadSignature, format!("{name} is no holder of these keys"));
+        let not_a_holder = |_: BadKeys| Error::new(Code::BadSignature, format!("{name} is not a holder of these keys"));
         keys.deal(&mut random::rng(), &AwsLc, self.identity.key())
-            .map_err(stranger)
+            .map_err(not_a_holder)
     }
 
     /// Sends every node the parts that it needs from this operator, and the `new` keys if there are any. All nodes are
-    /// visited at once.
+    /// contacted concurrently.
     pub async fn visit_all(&self, new: Option<&Keys>) -> Vec<(u16, Result<Unsealing, Error>)> {
         let visits = self.roster.nodes.iter().filter(|node| !self.lost.contains(&node.index));
         join_all(visits.map(async |node| (node.index, self.visit(node, new).await))).await
@@ -206,14 +206,14 @@ impl Unsealer {
     #[cfg(feature = "evidence")]
     pub async fn give_caught_part(&self, to: u16, made_for: u16) -> Result<Unsealing, Error> {
         let node = |index| {
-            let found = self.roster.node(index);
-            found.ok_or_else(|| Error::new(Code::Usage, "no such node"))
+            let member = self.roster.node(index);
+            member.ok_or_else(|| Error::new(Code::Usage, "no such node"))
         };
         self.visit_with(node(to)?, node(made_for)?, None).await
     }
 
     /// Connects to a node at the roster's address, or else at another host. The server must prove that it is this node.
-    async fn dial(&self, node: &Node) -> Result<Dialled, Error> {
+    async fn dial(&self, node: &Node) -> Result<UnverifiedConnection, Error> {
         let within = self.options.within(self.options.connect_timeout);
         let name = server_name(node.index);
         let connect = |host| {
@@ -241,7 +241,7 @@ impl Unsealer {
 
     async fn visit_with(&self, node: &Node, made_for: &Node, new: Option<&Keys>) -> Result<Unsealing, Error> {
         let dialled = self.dial(node).await?;
-        let visit = Visit {
+        let visit = UnsealExchange {
             operator: self,
             node,
             made_for,
@@ -257,7 +257,8 @@ impl Unsealer {
     }
 }
 
-struct Visit<'a> {
+/// One operator's exchange with one node, over one connection.
+struct UnsealExchange<'a> {
     operator: &'a Unsealer,
     node: &'a Node,
     /// The node that the parts are made for.
@@ -265,40 +266,40 @@ struct Visit<'a> {
     connection: Connection,
 }
 
-impl Visit<'_> {
+impl UnsealExchange<'_> {
     async fn run(&self, new: Option<&Keys>) -> Result<Unsealing, Error> {
         let keys = new.map(|keys| keys.message().clone());
-        let found = self.ask(keys, &[]).await?;
+        let state = self.ask(keys, &[]).await?;
         let mut shares = Vec::new();
-        for seen in &found.keys {
-            // A sealed node needs the part itself; an open one needs to see once that it works.
-            let had = if found.open { &seen.had } else { &seen.given };
+        for seen in &state.keys {
+            // A sealed node needs the part itself. An unsealed node only needs to see once that it works.
+            let already_provided = if state.open { &seen.already_provided } else { &seen.given };
             // Computing a share takes many curve operations, and `symbolon ceremony unseal` asks every few seconds.
             let place = seen.keys.place(self.operator.identity.verifying_key());
-            if self.operator.paper.is_none() && place.is_some_and(|place| had.contains(&place)) {
+            if self.operator.paper_share.is_none() && place.is_some_and(|place| already_provided.contains(&place)) {
                 continue;
             }
             if let Some(share) = self.operator.share(&seen.keys)?
-                && !had.contains(&share.place())
+                && !already_provided.contains(&share.place())
             {
                 shares.push((seen, share));
             }
         }
-        let wanted = shares.iter().flat_map(|(seen, share)| {
-            let drawn = seen.drawn.as_ref().filter(|_| !found.open);
+        let requested = shares.iter().flat_map(|(seen, share)| {
+            let drawn = seen.drawn.as_ref().filter(|_| !state.open);
             let drawn = drawn.map(|point| (&seen.keys, share, Some(point)));
             std::iter::once((&seen.keys, share, None)).chain(drawn)
         });
-        match wanted.collect::<Vec<RequestedPart<'_>>>().as_slice() {
-            [] => Ok(found),
-            wanted => self.ask(None, wanted).await,
+        match requested.collect::<Vec<RequestedPart<'_>>>().as_slice() {
+            [] => Ok(state),
+            requested => self.ask(None, requested).await,
         }
     }
 
     /// Sends one request, with this node's part of each share.
-    async fn ask(&self, keys: Option<v1::UnsealKeys>, wanted: &[RequestedPart<'_>]) -> Result<Unsealing, Error> {
+    async fn ask(&self, keys: Option<v1::UnsealKeys>, requested: &[RequestedPart<'_>]) -> Result<Unsealing, Error> {
         let nonce: [u8; 32] = random::bytes();
-        let named = |(keys, share, drawn): &RequestedPart<'_>| v1::UnsealPart {
+        let describe = |(keys, share, drawn): &RequestedPart<'_>| v1::UnsealPart {
             ceremony: Bytes::copy_from_slice(&keys.ceremony),
             place: share.place().into(),
             drawn: drawn.is_some(),
@@ -306,73 +307,73 @@ impl Visit<'_> {
         let request = v1::UnsealRequest {
             nonce: Bytes::copy_from_slice(&nonce),
             keys,
-            parts: wanted.iter().map(named).collect(),
+            parts: requested.iter().map(describe).collect(),
         };
         let part = |(keys, share, drawn): &RequestedPart<'_>| {
             let own = keys.point(self.made_for);
             share.part(&mut random::rng(), drawn.unwrap_or(&own)).to_bytes()
         };
-        let given: Vec<_> = wanted.iter().map(part).collect();
-        let frame = encode_request(&request, &given);
+        let parts: Vec<_> = requested.iter().map(part).collect();
+        let frame = encode_request(&request, &parts);
         // Owned by the stream, so that no unwiped copy of the parts is made.
         let reply = exchange(&self.connection, Bytes::from_owner(frame), UNSEAL_BYTES_MAX).await;
-        let reply = reply.map_err(|why| self.lost(&why.to_string()))?;
+        let reply = reply.map_err(|error| self.connection_error(&error.to_string()))?;
         let reply: v1::UnsealReply =
-            decode(reply.into(), UNSEAL_BYTES_MAX).map_err(|why| self.lost(&why.to_string()))?;
-        if let Some(refused) = reply.error {
-            return Err(Error::from_node(self.node.index, refused));
+            decode(reply.into(), UNSEAL_BYTES_MAX).map_err(|error| self.connection_error(&error.to_string()))?;
+        if let Some(error) = reply.error {
+            return Err(Error::from_node(self.node.index, error));
         }
-        self.check(&reply, &nonce)?;
-        self.read(&reply)
+        self.check_channel_binding(&reply, &nonce)?;
+        self.parse_reply(&reply)
     }
 
-    fn lost(&self, why: &str) -> Error {
+    fn connection_error(&self, reason: &str) -> Error {
         match self.connection.close_reason() {
             Some(closed) => handshake_error(&self.node.address, &closed).into_error(self.node.index),
             None => {
                 let message = format!("node {} cannot be reached", self.node.index);
-                Error::new(Code::Unreachable, message).because(why)
+                Error::new(Code::Unreachable, message).because(reason)
             }
         }
     }
 
-    /// Checks that the node's token is at the other end of this connection now. An old TLS key is not enough.
-    fn check(&self, reply: &v1::UnsealReply, nonce: &[u8]) -> Result<(), Error> {
-        let stranger = || Error::at_fault(self.node.index, Misdeed::NotTheNode);
+    /// Checks that the node's HSM token is at the other end of this connection now. An old TLS key is not enough.
+    fn check_channel_binding(&self, reply: &v1::UnsealReply, nonce: &[u8]) -> Result<(), Error> {
+        let not_the_node = || Error::at_fault(self.node.index, Misdeed::NotTheNode);
         let mut exported: Hash = [0; 32];
         let exporting = self
             .connection
             .export_keying_material(&mut exported, EXPORTER_LABEL, b"");
-        exporting.map_err(|_| stranger())?;
+        exporting.map_err(|_| not_the_node())?;
         let signed = channel_bytes(self.operator.roster.cluster, self.node.index, nonce, &exported);
-        let signature = reply.signature.as_ref().try_into().map_err(|_| stranger())?;
-        let right = AwsLc.p256(&self.node.identity, &signed, &signature).is_ok();
+        let signature = reply.signature.as_ref().try_into().map_err(|_| not_the_node())?;
+        let is_valid = AwsLc.p256(&self.node.identity, &signed, &signature).is_ok();
         #[cfg(feature = "sabotage")]
-        let right = right || symbolon_sabotage::Bug::ChannelUnsigned.on();
-        right.then_some(()).ok_or_else(stranger)
+        let is_valid = is_valid || symbolon_sabotage::Bug::ChannelUnsigned.on();
+        is_valid.then_some(()).ok_or_else(not_the_node)
     }
 
-    fn read(&self, reply: &v1::UnsealReply) -> Result<Unsealing, Error> {
-        let bad = |why: String| Error::at_fault(self.node.index, Misdeed::ReplyForm).because(why);
+    fn parse_reply(&self, reply: &v1::UnsealReply) -> Result<Unsealing, Error> {
+        let malformed = |reason: String| Error::at_fault(self.node.index, Misdeed::ReplyForm).because(reason);
         let places = |places: &[u32]| places.iter().filter_map(|place| u16::try_from(*place).ok()).collect();
-        let keys = reply.keys.iter().map(|standing| {
-            let message = standing
+        let keys = reply.keys.iter().map(|key_state| {
+            let message = key_state
                 .keys
                 .as_ref()
-                .ok_or_else(|| bad("it shows no keys".to_owned()))?;
-            let keys = Keys::parse(message, &AwsLc).map_err(|why| bad(why.to_string()))?;
-            let drawn = standing.drawn.as_ref().filter(|_| !standing.opens);
+                .ok_or_else(|| malformed("it shows no keys".to_owned()))?;
+            let keys = Keys::parse(message, &AwsLc).map_err(|error| malformed(error.to_string()))?;
+            let drawn = key_state.drawn.as_ref().filter(|_| !key_state.opens);
             let point = |drawn: &v1::UnsealDrawn| {
                 let point = drawn.point.as_ref().try_into().ok();
                 // Checked with the roster: parts for another node's point would open that node.
                 let point = point.and_then(|point| keys.point(self.node).drawn(point));
-                point.ok_or_else(|| bad("the point that it drew has no proof".to_owned()))
+                point.ok_or_else(|| malformed("the point that it drew has no proof".to_owned()))
             };
             Ok(KeysSeen {
-                given: places(drawn.map_or(&standing.given, |drawn| &drawn.given)),
-                confirmed: places(drawn.map_or(&standing.confirmed, |drawn| &drawn.tested)),
-                had: places(&standing.confirmed),
-                opens: standing.opens,
+                given: places(drawn.map_or(&key_state.given, |drawn| &drawn.given)),
+                confirmed: places(drawn.map_or(&key_state.confirmed, |drawn| &drawn.tested)),
+                already_provided: places(&key_state.confirmed),
+                opens: key_state.opens,
                 drawn: drawn.map(point).transpose()?,
                 keys,
             })

@@ -5,8 +5,8 @@ use crate::error::{Culprit, Error};
 use crate::node::Failure;
 use symbolon_wire::Code;
 
-/// Whether a refusal is about the request; all others are about the node.
-pub(crate) fn about_the_request(code: Code) -> bool {
+/// Returns whether a refusal is about the request. All other refusals are about the node.
+pub(crate) fn is_about_request(code: Code) -> bool {
     use Code::{
         ApprovalMissing, BadDealing, BadPath, BadPolicy, BadSession, BadSignature, CasRequired, Conflict, Denied,
         EpochChanged, Exists, Expired, Malformed, NonceReused, NotFound, TooFewSignatures, TooLarge, TooManyCommands,
@@ -38,33 +38,33 @@ pub(crate) fn about_the_request(code: Code) -> bool {
     )
 }
 
-/// A refusal about the request, with the state it was decided on.
+/// Returns the code and the state index of a failure, if it is a refusal about the request.
 pub(crate) fn refusal(failure: &Failure) -> Option<(Code, u64)> {
     match failure {
-        Failure::Refused { error, state_index } if about_the_request(error.code) => Some((error.code, *state_index)),
+        Failure::Refused { error, state_index } if is_about_request(error.code) => Some((error.code, *state_index)),
         _ => None,
     }
 }
 
-/// What was tried, and how it went.
+/// A summary of a failed call, from which its error is built.
 pub(crate) struct AttemptSummary<'a> {
-    /// For the message: "read prod/stripe/key".
-    pub(crate) what: &'a str,
-    /// Answers that were needed.
+    /// The name of the operation in the message, such as "read prod/stripe/key".
+    pub(crate) operation_name: &'a str,
+    /// The number of answers that were needed.
     pub(crate) needed: usize,
-    /// Usable answers.
+    /// The number of usable answers.
     pub(crate) answered: usize,
-    /// Nodes that must say the same before it counts as the cluster's answer.
+    /// The number of nodes that must say the same before it counts as the cluster's answer.
     pub(crate) threshold: usize,
     /// Number of refusals that settle the call.
-    pub(crate) blocking: usize,
+    pub(crate) blocking_refusals: usize,
 }
 
-/// The error for a call that failed.
-pub(crate) fn conclude(tried: &AttemptSummary<'_>, failures: Vec<(u16, Failure)>, culprits: Vec<Culprit>) -> Error {
-    let mut error = match decisive(tried, &failures) {
+/// Returns the error for a call that failed.
+pub(crate) fn error_from_failures(summary: &AttemptSummary<'_>, failures: Vec<(u16, Failure)>, culprits: Vec<Culprit>) -> Error {
+    let mut error = match cluster_refusal(summary, &failures) {
         Some(error) => error,
-        None => undecided(tried, &failures, &culprits),
+        None => too_few_answers_error(summary, &failures, &culprits),
     };
     for culprit in culprits {
         if !error.culprits.contains(&culprit) {
@@ -74,51 +74,52 @@ pub(crate) fn conclude(tried: &AttemptSummary<'_>, failures: Vec<(u16, Failure)>
     error
 }
 
-/// The cluster's refusal, if so many nodes refuse that no other outcome is possible. If refusals differ, some were
-/// decided on an old state; any t nodes show the newest committed one, so the refusal from the latest state is right.
-fn decisive(tried: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
+/// Returns the cluster's refusal, if so many nodes refuse that no other outcome is possible. If refusals differ, some
+/// were decided on an old state. Any t nodes include one with the newest committed state, so the refusal from the
+/// latest state is right.
+fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
     let refusals: Vec<(Code, u64, &Failure)> = failures
         .iter()
         .filter_map(|(_, failure)| refusal(failure).map(|(code, state_index)| (code, state_index, failure)))
         .collect();
-    if refusals.len() < tried.blocking {
+    if refusals.len() < summary.blocking_refusals {
         return None;
     }
-    let by_t = |code: Code| refusals.iter().filter(|(other, ..)| *other == code).count() >= tried.threshold;
+    let has_quorum = |code: Code| refusals.iter().filter(|(other, ..)| *other == code).count() >= summary.threshold;
     // Between equals, prefer the one that says more: a denial has reasons.
     let (.., failure) = refusals
         .iter()
-        .max_by_key(|(code, state_index, _)| (by_t(*code), *state_index, *code == Code::Denied))?;
+        .max_by_key(|(code, state_index, _)| (has_quorum(*code), *state_index, *code == Code::Denied))?;
     let mut error = failure.error().clone();
     // People follow this advice like a command, so one node alone cannot give it.
-    let alike = |(.., other): &&(Code, u64, &Failure)| other.error().next == error.next;
-    if refusals.iter().filter(alike).count() < tried.threshold {
+    let has_same_advice = |(.., other): &&(Code, u64, &Failure)| other.error().next == error.next;
+    if refusals.iter().filter(has_same_advice).count() < summary.threshold {
         error.next = None;
     }
     Some(error)
 }
 
-fn undecided(tried: &AttemptSummary<'_>, failures: &[(u16, Failure)], culprits: &[Culprit]) -> Error {
+fn too_few_answers_error(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)], culprits: &[Culprit]) -> Error {
     let unreachable = |failure: &Failure| matches!(failure, Failure::NotSent(error) if matches!(error.code, Code::Unreachable | Code::Timeout));
     let code = if !culprits.is_empty() {
         Code::NodeAtFault
-    } else if tried.answered == 0 && failures.iter().all(|(_, failure)| unreachable(failure)) {
+    } else if summary.answered == 0 && failures.iter().all(|(_, failure)| unreachable(failure)) {
         Code::Unreachable
     } else {
         Code::NoQuorum
     };
     let AttemptSummary {
-        what, needed, answered, ..
-    } = tried;
+        operation_name, needed, answered, ..
+    } = summary;
     let mut error = Error::new(
         code,
-        format!("cannot {what}: {answered} of {needed} nodes needed gave a usable answer"),
+        format!("cannot {operation_name}: {answered} of {needed} nodes needed gave a usable answer"),
     );
     for (node, failure) in failures {
-        let told = failure.error();
+        let node_error = failure.error();
         error
             .because
-            .push(format!("node {node}: {} {}", told.code, told.in_one_line()));
+            .push(format!("node {node}: {} {}", node_error.code, node_error.in_one_line()));
     }
     error.next("symbolon status")
 }
@@ -127,12 +128,12 @@ fn undecided(tried: &AttemptSummary<'_>, failures: &[(u16, Failure)], culprits: 
 mod tests {
     use super::*;
 
-    const TRIED: AttemptSummary<'_> = AttemptSummary {
-        what: "read a/b",
+    const SUMMARY: AttemptSummary<'_> = AttemptSummary {
+        operation_name: "read a/b",
         needed: 2,
         answered: 0,
         threshold: 2,
-        blocking: 2,
+        blocking_refusals: 2,
     };
 
     fn refused(code: Code) -> Failure {
@@ -148,8 +149,8 @@ mod tests {
 
     #[test]
     fn a_denial_that_rules_out_t_answers_is_returned_with_reasons() {
-        let error = conclude(
-            &TRIED,
+        let error = error_from_failures(
+            &SUMMARY,
             vec![(1, refused(Code::Denied)), (3, refused(Code::Denied))],
             vec![],
         );
@@ -162,7 +163,7 @@ mod tests {
     #[test]
     fn one_denial_of_three_decides_nothing() {
         let down = Failure::NotSent(Error::new(Code::Unreachable, "node 2 cannot be reached"));
-        let error = conclude(&TRIED, vec![(1, refused(Code::Denied)), (2, down)], vec![]);
+        let error = error_from_failures(&SUMMARY, vec![(1, refused(Code::Denied)), (2, down)], vec![]);
         assert_eq!(error.code, Code::NoQuorum);
         assert_eq!(error.because.len(), 2);
         assert!(error.because[0].starts_with("node 1: SY0403"));
@@ -171,31 +172,31 @@ mod tests {
     #[test]
     fn a_sealed_node_is_no_refusal_of_the_request() {
         let failures = vec![(1, refused(Code::Sealed)), (2, refused(Code::Sealed))];
-        assert_eq!(conclude(&TRIED, failures, vec![]).code, Code::NoQuorum);
+        assert_eq!(error_from_failures(&SUMMARY, failures, vec![]).code, Code::NoQuorum);
     }
 
     #[test]
     fn between_a_denial_and_an_absence_the_denial_is_told() {
         for order in [[Code::NotFound, Code::Denied], [Code::Denied, Code::NotFound]] {
             let failures = order.iter().map(|code| (1, refused(*code))).collect();
-            assert_eq!(conclude(&TRIED, failures, vec![]).code, Code::Denied);
+            assert_eq!(error_from_failures(&SUMMARY, failures, vec![]).code, Code::Denied);
         }
     }
 
     #[test]
     fn of_two_refusals_the_one_decided_on_the_later_state_is_told() {
-        let told = |one, other| conclude(&TRIED, vec![(1, one), (2, other)], vec![]).code;
+        let final_code = |first, second| error_from_failures(&SUMMARY, vec![(1, first), (2, second)], vec![]).code;
         let (denied, absent) = (|at| refused_at(at, Code::Denied), |at| refused_at(at, Code::NotFound));
         assert_eq!(
-            told(denied(5), absent(9)),
+            final_code(denied(5), absent(9)),
             Code::NotFound,
             "the right was granted in between"
         );
-        assert_eq!(told(absent(9), denied(5)), Code::NotFound);
-        assert_eq!(told(absent(5), denied(9)), Code::Denied);
+        assert_eq!(final_code(absent(9), denied(5)), Code::NotFound);
+        assert_eq!(final_code(absent(5), denied(9)), Code::Denied);
         let failures = vec![(1, absent(5)), (2, denied(9)), (3, absent(5))];
         assert_eq!(
-            conclude(&TRIED, failures, vec![]).code,
+            error_from_failures(&SUMMARY, failures, vec![]).code,
             Code::NotFound,
             "t nodes say so"
         );
@@ -205,6 +206,6 @@ mod tests {
     fn when_nobody_can_be_reached_it_says_so() {
         let down = || Failure::NotSent(Error::new(Code::Unreachable, "cannot be reached"));
         let failures = vec![(1, down()), (2, down()), (3, down())];
-        assert_eq!(conclude(&TRIED, failures, vec![]).code, Code::Unreachable);
+        assert_eq!(error_from_failures(&SUMMARY, failures, vec![]).code, Code::Unreachable);
     }
 }

@@ -22,12 +22,13 @@ use crate::error::Error;
 use crate::limits::DURABLE_WITHIN;
 use crate::read::{Opened, Receipt};
 
-/// Longest voucher as text, bytes.
+/// The maximum size of a voucher as text, in bytes.
 pub const VOUCHER_BYTES_MAX: usize = 64 * 1024;
-/// Between two requests for an entry that a node with a buffered audit log has not written yet.
-const PAUSE: Duration = Duration::from_millis(15);
+/// The pause between two requests for an entry that a node with a buffered audit log has not written yet.
+const ENTRY_POLL_INTERVAL: Duration = Duration::from_millis(15);
 
-/// A purpose with a program's mark at its end: `nightly [lease k3v7xw2mqa]`. The user's words give way if it is too long.
+/// Appends a program's mark to a purpose, as in `nightly [lease k3v7xw2mqa]`. The user's words are truncated if the
+/// result would be too long.
 #[must_use]
 pub fn marked(words: &str, mark: &str) -> String {
     let room = words.floor_char_boundary(TEXT_BYTES_MAX.saturating_sub(mark.len() + " []".len()));
@@ -35,7 +36,8 @@ pub fn marked(words: &str, mark: &str) -> String {
     format!("{words} [{mark}]").trim_start().to_owned()
 }
 
-/// One receipt and its entry for each node. Anybody who has it can show it, so it is never printed.
+/// Proof that the cluster let its holder read a secret: one receipt and its audit entry from each node. Anybody who has
+/// a voucher can present it, so it is never printed.
 pub struct Voucher(Vec<(SignedReply, Bytes)>);
 
 impl fmt::Debug for Voucher {
@@ -44,7 +46,7 @@ impl fmt::Debug for Voucher {
     }
 }
 
-/// What a valid voucher proves.
+/// The facts that a valid voucher proves: who read the secret, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vouched {
@@ -58,10 +60,10 @@ pub struct Vouched {
     pub at_ms: u64,
 }
 
-/// Why a voucher proves nothing.
+/// The reason why a voucher is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadVoucher {
-    /// It does not parse.
+    /// The voucher does not parse.
     #[error("the request has no voucher")]
     Malformed,
     /// A signature is wrong.
@@ -70,22 +72,22 @@ pub enum BadVoucher {
     /// An entry does not have the hash in its receipt.
     #[error("an entry is not the one that its node signed for")]
     Changed,
-    /// Fewer than t nodes that are in force have signed.
+    /// Fewer than t of the current nodes have signed.
     #[error("too few nodes vouch for it")]
     TooFew,
-    /// It is about another secret.
+    /// The voucher is about another secret.
     #[error("it shows no read of this secret")]
     OtherPath,
-    /// It has another mark.
+    /// The voucher's purpose has another mark.
     #[error("it was made for another purpose")]
     OtherPurpose,
-    /// Its entries name several readers.
+    /// The voucher's entries name different readers.
     #[error("its entries name different readers")]
     Mixed,
 }
 
 impl Voucher {
-    /// One word, for the header of a request.
+    /// Encodes the voucher as a single word, for the header of a request.
     #[must_use]
     pub fn expose(&self) -> String {
         let part = |(receipt, leaf): &(SignedReply, Bytes)| {
@@ -95,10 +97,10 @@ impl Voucher {
                 BASE64.encode(leaf)
             )
         };
-        Vec::from_iter(self.0.iter().map(part)).join("~")
+        self.0.iter().map(part).collect::<Vec<_>>().join("~")
     }
 
-    /// Reads [`Self::expose`].
+    /// Parses the text that [`Self::expose`] returns.
     ///
     /// # Errors
     /// [`BadVoucher::Malformed`].
@@ -118,7 +120,7 @@ impl Voucher {
     /// # Errors
     /// [`BadVoucher`].
     pub fn check(&self, rosters: &Rosters, path: &str, mark: &str) -> Result<Vouched, BadVoucher> {
-        // The tokens of nodes that were replaced may be in anybody's hands.
+        // The HSM tokens of nodes that were replaced may be in anybody's hands.
         let roster = rosters.newest();
         let nodes = self.0.iter().map(|(receipt, _)| receipt.node);
         let nodes: BTreeSet<u16> = nodes.filter(|node| roster.node(*node).is_some()).collect();
@@ -136,27 +138,27 @@ impl Voucher {
                 BadVoucher::OtherPath,
             )?;
             require(leaf.purpose.ends_with(&marked("", mark)), BadVoucher::OtherPurpose)?;
-            let this = Vouched {
+            let entry = Vouched {
                 principal: leaf.principal,
                 name: leaf.principal_name,
                 key: leaf.client_key,
                 at_ms: leaf.log_time_ms,
             };
-            let all = vouched.get_or_insert_with(|| this.clone());
+            let combined = vouched.get_or_insert_with(|| entry.clone());
             require(
-                (&all.principal, &all.name, &all.key) == (&this.principal, &this.name, &this.key),
+                (&combined.principal, &combined.name, &combined.key) == (&entry.principal, &entry.name, &entry.key),
                 BadVoucher::Mixed,
             )?;
-            all.at_ms = all.at_ms.min(this.at_ms);
+            combined.at_ms = combined.at_ms.min(entry.at_ms);
         }
         vouched.ok_or(BadVoucher::TooFew)
     }
 }
 
-fn require(holds: bool, or: BadVoucher) -> Result<(), BadVoucher> {
+fn require(condition: bool, error: BadVoucher) -> Result<(), BadVoucher> {
     #[cfg(feature = "sabotage")]
-    let holds = holds
-        || match or {
+    let condition = condition
+        || match error {
             BadVoucher::TooFew => symbolon_sabotage::Bug::VoucherOfFewNodes.on(),
             BadVoucher::Changed => symbolon_sabotage::Bug::VoucherChanged.on(),
             BadVoucher::OtherPath => symbolon_sabotage::Bug::VoucherForAnyPath.on(),
@@ -164,7 +166,7 @@ fn require(holds: bool, or: BadVoucher) -> Result<(), BadVoucher> {
             BadVoucher::Mixed => symbolon_sabotage::Bug::VoucherOfSeveralReaders.on(),
             BadVoucher::Malformed | BadVoucher::Unsigned => false,
         };
-    holds.then_some(()).ok_or(or)
+    condition.then_some(()).ok_or(error)
 }
 
 impl Client {
@@ -173,19 +175,19 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn vouch(&self, path: &str, words: &str, mark: &str) -> Result<(Opened, Voucher), Error> {
-        let mut is_last = false;
+        let mut is_last_attempt = false;
         loop {
             let opened = self.get(path, None, &marked(words, mark)).await?;
-            match try_join_all(opened.receipts.iter().map(|receipt| self.entry(receipt))).await {
+            match try_join_all(opened.receipts.iter().map(|receipt| self.fetch_entry(receipt))).await {
                 Ok(parts) => return Ok((opened, Voucher(parts))),
-                Err(error) if is_last => return Err(error),
+                Err(error) if is_last_attempt => return Err(error),
                 // A node may have died since it answered.
-                Err(_) => is_last = true,
+                Err(_) => is_last_attempt = true,
             }
         }
     }
 
-    /// [`Voucher::check`], with the nodes of this cluster.
+    /// Runs [`Voucher::check`] with the rosters of this cluster.
     ///
     /// # Errors
     /// [`BadVoucher`].
@@ -193,10 +195,11 @@ impl Client {
         voucher.check(&self.inner().net.rosters, path, mark)
     }
 
-    async fn entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
+    /// Fetches the audit entry of a receipt, and waits for it if the node has not written it yet.
+    async fn fetch_entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
         let (node, index) = (receipt.node, receipt.audit_index);
-        let old = || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
-        let signed = SignedReply::of(receipt).ok_or_else(old)?;
+        let no_receipts = || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
+        let signed = SignedReply::of(receipt).ok_or_else(no_receipts)?;
         let until = Instant::now() + DURABLE_WITHIN;
         while Instant::now() < until {
             let request = Kind::Proof(v1::ProofRequest { index, anchored: 0 });
@@ -204,7 +207,7 @@ impl Client {
             if !reply.leaf.is_empty() {
                 return Ok((signed, reply.leaf));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ENTRY_POLL_INTERVAL).await;
         }
         Err(Error::new(
             Code::Timeout,

@@ -1,12 +1,12 @@
-//! Writing (docs/specs/fragment.md): encrypt, deal, seal, sign, submit. Nothing that leaves this function can be opened
-//! by fewer than t nodes.
+//! Writes a secret (docs/specs/fragment.md): encrypts the value, deals and seals the fragments, then signs and submits
+//! the command. Nothing that leaves this module can be opened by fewer than t nodes.
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
 use crate::limits::{CONFLICT_ATTEMPTS, PATHS_KNOWN_MAX, SESSION_ATTEMPTS};
 use crate::random;
 use crate::resolve::{Intent, ResolvedPath};
-use crate::session::Lease;
+use crate::session::SessionForWrite;
 use crate::submit::{Level, Settled, Submitted};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ use symbolon_wire::path::Path;
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::{Code, v1};
 
-/// How to write.
+/// The options of a write.
 #[derive(Debug, Clone)]
 pub struct PutOptions {
     /// The type of the value, for its readers. Public: nodes store it unencrypted.
@@ -33,7 +33,7 @@ pub struct PutOptions {
     /// The version that this write follows: written only if that is still the latest (0: only if there is none).
     /// `None`: the latest version.
     pub cas: Option<u64>,
-    /// What the nodes must confirm before the write is answered.
+    /// The level of confirmation that the write must reach before it is answered.
     pub level: Level,
 }
 
@@ -51,13 +51,13 @@ impl Default for PutOptions {
 /// A write that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// The version that it made.
+    /// The version that the write created.
     pub version: u64,
-    /// The secret.
+    /// The id of the secret.
     pub secret: SecretId,
-    /// Its log index.
+    /// The log index of the write's entry.
     pub index: u64,
-    /// The chain value there.
+    /// The chain value at that entry.
     pub chain: Hash,
     /// Hash over value context, sharing context and dealing.
     pub record_hash: Hash,
@@ -67,12 +67,12 @@ pub struct Put {
 
 type PathState = Arc<tokio::sync::Mutex<Option<ResolvedPath>>>;
 
-/// What the client knows of each path. The inner lock is held during a write, so that writes of one client to one path
-/// follow each other and do not conflict.
+/// A cache of the ids and the latest version at each path. The inner lock is held during a write, so that one client's
+/// writes to one path follow each other and do not conflict.
 #[derive(Debug, Default)]
-pub(crate) struct Paths(Mutex<HashMap<Path, PathState>>);
+pub(crate) struct PathCache(Mutex<HashMap<Path, PathState>>);
 
-impl Paths {
+impl PathCache {
     fn state(&self, path: &Path) -> PathState {
         let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if paths.len() >= PATHS_KNOWN_MAX && !paths.contains_key(path) {
@@ -82,8 +82,8 @@ impl Paths {
     }
 }
 
-/// The result of one attempt.
-enum Attempt {
+/// The result of one attempt at a write.
+enum AttemptResult {
     Put(Put),
     /// A new write may succeed, with a new session or after another lookup of the path.
     Again {
@@ -103,21 +103,21 @@ impl Client {
     /// [`Code::OutcomeUnknown`] with the command, whose bytes may be submitted again; node errors as for
     /// [`Client::get`].
     pub async fn put(&self, path: &str, value: &[u8], options: PutOptions) -> Result<Put, Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         check_size("value in bytes", value.len(), VALUE_BYTES_MAX)
             .map_err(|error| error.next("keep large data elsewhere, encrypted, and its key here"))?;
         check_size("content type", options.content_type.len(), CONTENT_TYPE_BYTES_MAX)?;
         let state = self.inner().paths.state(&path);
-        let mut known = state.lock().await;
+        let mut cached = state.lock().await;
         let until = tokio::time::Instant::now() + self.inner().net.options.write_within;
         loop {
             let inner = self.inner();
-            match inner.put(&path, value, &options, &mut known).await {
-                // It was dealt for nodes that have changed since, and is recorded without effect.
+            match inner.put(&path, value, &options, &mut cached).await {
+                // The write was dealt for nodes that have changed since, and is recorded without effect.
                 Err(error) if error.code == Code::EpochChanged => {
-                    inner.once_more(&error, until).await.ok_or(error)?;
+                    inner.state_for_retry(&error, until).await.ok_or(error)?;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -140,7 +140,7 @@ impl Client {
             .await
     }
 
-    /// Destroys versions for good; if none are given, all that exist now, including hidden ones.
+    /// Destroys versions permanently; if none are given, all that exist now, including hidden ones.
     ///
     /// # Errors
     /// As [`Client::delete`].
@@ -156,9 +156,9 @@ impl Client {
         versions: &[u64],
         payload: impl Fn(v1::SecretVersions) -> Payload,
     ) -> Result<Submitted, Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         check_size("list of versions", versions.len(), DELETE_VERSIONS_MAX)?;
-        let what = format!("{verb} {path}");
+        let operation = format!("{verb} {path}");
         let mut attempt = 0;
         loop {
             attempt += 1;
@@ -166,36 +166,36 @@ impl Client {
             if latest == 0 {
                 return Err(Error::new(Code::NotFound, format!("{path} has no such version")));
             }
-            let named = v1::SecretVersions {
+            let selection = v1::SecretVersions {
                 tenant: Bytes::copy_from_slice(tenant.bytes()),
                 path: path.as_str().to_owned(),
                 secret: Bytes::copy_from_slice(secret.bytes()),
                 versions: versions.to_vec(),
                 latest,
             };
-            match self.inner().command(&what, payload(named)).await {
+            match self.inner().command(&operation, payload(selection)).await {
                 // A newer version does not change which versions the caller named: retry.
                 Err(error) if error.code == Code::Conflict && !versions.is_empty() && attempt < CONFLICT_ATTEMPTS => {
                     pause(attempt).await;
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
 }
 
-fn check_size(what: &str, found: usize, most: usize) -> Result<(), Error> {
-    if found > most {
+fn check_size(subject: &str, size: usize, max: usize) -> Result<(), Error> {
+    if size > max {
         return Err(Error::new(
             Code::TooLarge,
-            format!("nothing was sent: {what}: {found}; at most {most} are allowed"),
+            format!("nothing was sent: {subject}: {size}; at most {max} are allowed"),
         ));
     }
     Ok(())
 }
 
-/// Whether a write may have failed because the client had wrong information about the path.
-fn hangs_on_what_stands_there(code: Code) -> bool {
+/// Returns whether a write may have failed because the client had wrong information about the path.
+fn may_be_stale_lookup(code: Code) -> bool {
     matches!(
         code,
         Code::Conflict | Code::Exists | Code::NotFound | Code::Malformed | Code::CasRequired
@@ -214,109 +214,109 @@ impl Inner {
         path: &Path,
         value: &[u8],
         options: &PutOptions,
-        known: &mut Option<ResolvedPath>,
+        cached: &mut Option<ResolvedPath>,
     ) -> Result<Put, Error> {
         let (mut conflicts, mut sessions, mut expired) = (0, 0, 0);
         // Whether only one node has named the latest version. It may lag or lie, so t nodes are asked before its answer leads
         // to an error.
-        let (mut one_word, mut ask_more) = (false, false);
-        // What that node said, and the refusal that followed.
-        let mut doubted: Option<(ResolvedPath, Error)> = None;
+        let (mut is_from_one_node, mut needs_quorum) = (false, false);
+        // That node's answer, and the refusal that followed.
+        let mut unconfirmed_refusal: Option<(ResolvedPath, Error)> = None;
         loop {
-            let at = match *known {
-                Some(at) => at,
-                None if ask_more || conflicts > 0 => {
-                    one_word = false;
+            let resolved = match *cached {
+                Some(resolved) => resolved,
+                None if needs_quorum || conflicts > 0 => {
+                    is_from_one_node = false;
                     self.resolve(path, Intent::Write).await?.known
                 }
                 None => {
-                    one_word = true;
-                    match self.resolve_quickly(path).await {
+                    is_from_one_node = true;
+                    match self.resolve_at_one_node(path).await {
                         Err(error) if error.code == Code::NodeAtFault => {
-                            ask_more = true;
+                            needs_quorum = true;
                             continue;
                         }
-                        found => found?,
+                        result => result?,
                     }
                 }
             };
             // The cached state is valid again only once this write is known to be applied.
-            *known = None;
-            if let Some((before, refused)) = doubted.take()
-                && before.writes_alike(at, options.cas)
+            *cached = None;
+            if let Some((earlier, refusal)) = unconfirmed_refusal.take()
+                && earlier.gives_same_write(resolved, options.cas)
             {
-                return Err(refused);
+                return Err(refusal);
             }
             let attempt = match options.cas {
-                Some(cas) if at.latest == 0 && cas != 0 => Attempt::Refused(conflict(path, cas)),
+                Some(cas) if resolved.latest == 0 && cas != 0 => AttemptResult::Refused(conflict(path, cas)),
                 // An error here may be about a write that was committed, so the write is not repeated.
-                _ => self.attempt(path, value, options, at).await?,
+                _ => self.attempt(path, value, options, resolved).await?,
             };
-            if one_word
-                && let Attempt::Again { session: false, error } | Attempt::Refused(error) = &attempt
-                && hangs_on_what_stands_there(error.code)
+            if is_from_one_node
+                && let AttemptResult::Again { session: false, error } | AttemptResult::Refused(error) = &attempt
+                && may_be_stale_lookup(error.code)
             {
-                ask_more = true;
+                needs_quorum = true;
                 // If the caller named no version, a conflict is not yet a failure.
-                let last = matches!(attempt, Attempt::Refused(_)) || options.cas.is_some();
-                doubted = last.then(|| (at, error.clone()));
+                let is_final = matches!(attempt, AttemptResult::Refused(_)) || options.cas.is_some();
+                unconfirmed_refusal = is_final.then(|| (resolved, error.clone()));
                 continue;
             }
             match attempt {
-                Attempt::Put(put) => {
-                    *known = Some(ResolvedPath {
+                AttemptResult::Put(put) => {
+                    *cached = Some(ResolvedPath {
                         latest: put.version,
-                        ..at
+                        ..resolved
                     });
                     return Ok(put);
                 }
-                Attempt::Again { session: true, error } => {
+                AttemptResult::Again { session: true, error } => {
                     sessions += 1;
                     if sessions >= SESSION_ATTEMPTS {
                         return Err(error);
                     }
-                    *known = Some(at);
+                    *cached = Some(resolved);
                 }
-                Attempt::Again { session: false, error } => {
+                AttemptResult::Again { session: false, error } => {
                     conflicts += 1;
                     if options.cas.is_some() || conflicts >= CONFLICT_ATTEMPTS {
                         return Err(error);
                     }
                     pause(conflicts).await;
                 }
-                Attempt::Expired(error) => {
+                AttemptResult::Expired(error) => {
                     expired += 1;
                     if expired > 1 {
                         return Err(error);
                     }
                     self.ask_the_time().await;
-                    *known = Some(at);
+                    *cached = Some(resolved);
                 }
-                Attempt::Refused(error) => return Err(error),
+                AttemptResult::Refused(error) => return Err(error),
             }
         }
     }
 
-    /// One new write, with a new nonce and a new dealing.
+    /// Makes one attempt at a write, with a new nonce and a new dealing.
     async fn attempt(
         self: &Arc<Self>,
         path: &Path,
         value: &[u8],
         options: &PutOptions,
-        at: ResolvedPath,
-    ) -> Result<Attempt, Error> {
-        let previous = options.cas.unwrap_or(at.latest);
+        resolved: ResolvedPath,
+    ) -> Result<AttemptResult, Error> {
+        let previous = options.cas.unwrap_or(resolved.latest);
         let Some(version) = previous.checked_add(1) else {
-            let told = format!("{previous} is no version that another can follow");
-            return Ok(Attempt::Refused(Error::new(Code::Malformed, told)));
+            let message = format!("no version can follow version {previous}");
+            return Ok(AttemptResult::Refused(Error::new(Code::Malformed, message)));
         };
         let lease = self.sessions.lease(self).await?;
         let (roster, identity) = (&self.net.roster, &self.net.identity);
         let author = identity.principal();
         let write = Write {
             cluster: roster.cluster.bytes(),
-            tenant: at.tenant.bytes(),
-            secret: at.secret.bytes(),
+            tenant: resolved.tenant.bytes(),
+            secret: resolved.secret.bytes(),
             version,
             author: author.bytes(),
             content_type: &options.content_type,
@@ -333,26 +333,26 @@ impl Inner {
         )
         .map_err(|error| Error::new(Code::Internal, format!("cannot write {path}: {error}")))?;
         let (write_nonce, record_hash) = (dealt.write_nonce, dealt.record_hash);
-        let mut put = self.message(path, at, previous, version, dealt, &session);
+        let mut put = self.put_message(path, resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
         put.cas = options.cas.is_some();
-        put.open = matches!(lease, Lease::First(_)).then(|| open_session(&session));
-        let command = self.signed(write_nonce, Payload::Put(put))?;
+        put.open = matches!(lease, SessionForWrite::First(_)).then(|| open_session(&session));
+        let command = self.signed_command(write_nonce, Payload::Put(put))?;
         let settled = self.submit(&format!("write {path}"), &command, options.level).await?;
         match settled {
             Settled::Done(done) => {
                 if done.version != version || done.record_hash != Some(record_hash) {
                     return Err(Error::at_fault(done.node, Misdeed::WrongOutcome));
                 }
-                if let Lease::First(opening) = lease {
-                    opening.opened();
+                if let SessionForWrite::First(opening) = lease {
+                    opening.mark_opened();
                 }
                 let Submitted {
                     index, chain, repeated, ..
                 } = done;
-                Ok(Attempt::Put(Put {
+                Ok(AttemptResult::Put(Put {
                     version,
-                    secret: at.secret,
+                    secret: resolved.secret,
                     index,
                     chain,
                     record_hash,
@@ -363,22 +363,22 @@ impl Inner {
                 // Release the lock, which `discard` takes.
                 drop(lease);
                 Ok(match error.code {
-                    Code::Conflict | Code::Exists => Attempt::Again { session: false, error },
+                    Code::Conflict | Code::Exists => AttemptResult::Again { session: false, error },
                     Code::BadSession => {
                         self.sessions.discard(&session).await;
-                        Attempt::Again { session: true, error }
+                        AttemptResult::Again { session: true, error }
                     }
-                    Code::Expired => Attempt::Expired(error),
-                    _ => Attempt::Refused(error),
+                    Code::Expired => AttemptResult::Expired(error),
+                    _ => AttemptResult::Refused(error),
                 })
             }
         }
     }
 
-    fn message(
+    fn put_message(
         &self,
         path: &Path,
-        at: ResolvedPath,
+        resolved: ResolvedPath,
         previous: u64,
         version: u64,
         dealt: Dealt,
@@ -388,9 +388,9 @@ impl Inner {
         let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
         v1::PutSecret {
             suite: u32::from(SUITE),
-            tenant: copy(at.tenant.bytes()),
+            tenant: copy(resolved.tenant.bytes()),
             path: path.as_str().to_owned(),
-            secret: copy(at.secret.bytes()),
+            secret: copy(resolved.secret.bytes()),
             version,
             previous,
             epoch: roster.version,

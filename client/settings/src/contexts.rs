@@ -11,13 +11,13 @@ use crate::settings::dev_folder;
 /// The result of writing a context.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Whether it is the chosen context now.
+    /// Whether the written context is now the selected one.
     pub chosen: bool,
-    /// The other cluster that the context named before: its folder if `symbolon dev` made it, else its address.
+    /// The cluster that the context named before, if that was a different cluster.
     pub displaced: Option<Displaced>,
 }
 
-/// The cluster that a context named before.
+/// The cluster that a context named before it was overwritten.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Displaced {
     /// A cluster of `symbolon dev`, by its directory.
@@ -26,8 +26,8 @@ pub enum Displaced {
     Endpoint(String),
 }
 
-/// Writes a context into the user's file, keeping what is there, comments included. It becomes the chosen one only if
-/// none is chosen yet.
+/// Writes a context into the user's configuration file, and preserves the rest of the file, including comments. The
+/// context is selected only if no context is selected yet.
 pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<Written, Error> {
     let text = match std::fs::read(user_file) {
         Ok(bytes) => crate::text::decode(&bytes)
@@ -59,19 +59,19 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
     entry.insert("identity", toml_edit::value(identity));
     let contexts = contexts.as_table_mut();
     let contexts = contexts.ok_or_else(|| local(format!("{}: 'contexts' is not a table", user_file.display())))?;
-    let before = contexts.insert(name, entry.into());
+    let previous_entry = contexts.insert(name, entry.into());
     replace_file(user_file, document.to_string().as_bytes(), Readers::Owner)?;
     Ok(Written {
         chosen,
-        displaced: before.and_then(|before| displaced(&before, endpoint, identity)),
+        displaced: previous_entry.and_then(|previous_entry| displaced(&previous_entry, endpoint, identity)),
     })
 }
 
-/// The cluster that an entry named before, if it is another one.
-fn displaced(before: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<Displaced> {
-    let text = |key: &str| before.get(key).and_then(toml_edit::Item::as_str);
+/// Returns the cluster that the previous entry named, if it differs from the new cluster.
+fn displaced(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<Displaced> {
+    let text = |key: &str| previous_entry.get(key).and_then(toml_edit::Item::as_str);
     let (old_endpoint, old_identity) = (text("endpoint")?, text("identity"));
-    // A new genesis in the same folder is the same cluster, created again.
+    // A new genesis in the same directory is the same cluster, recreated.
     if old_endpoint == endpoint || old_identity == Some(identity) {
         return None;
     }

@@ -15,11 +15,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     let duration = humantime::parse_duration(text).map_err(|error| match error {
         // The library's message quotes the input, which may be a value in the wrong place.
-        humantime::DurationError::UnknownUnit { .. } => "its unit is not known; write it as 15m, 12h or 90d".to_owned(),
+        humantime::DurationError::UnknownUnit { .. } => "unknown unit; write it as 15m, 12h or 90d".to_owned(),
         error => format!("{error}; write it as 15m, 12h or 90d"),
     })?;
     if duration.is_zero() {
-        return Err("nothing lives for no time at all; write it as 15m, 12h or 90d".to_owned());
+        return Err("the duration must be greater than zero; write it as 15m, 12h or 90d".to_owned());
     }
     Ok(duration)
 }

@@ -13,8 +13,8 @@ pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
 /// If this variable is set, the job's OIDC token is presented in addition to the identity.
 pub(crate) const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
 
-/// The variables that affect settings. Others may contain secrets, and are not kept.
-const NAMES: [&str; 11] = [
+/// The environment variables that affect settings. Other variables may contain secrets, and are not copied.
+const SETTINGS_VARIABLES: [&str; 11] = [
     "CI",
     "HOME",
     "SYMBOLON_CONFIG",
@@ -36,7 +36,7 @@ impl Variables {
     /// Copies the variables from any environment. `lookup` returns the value of a variable.
     pub fn new(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
         Self(
-            NAMES
+            SETTINGS_VARIABLES
                 .into_iter()
                 .filter_map(|name| Some((name, lookup(name)?)))
                 .collect(),
@@ -65,7 +65,7 @@ impl Variables {
     /// Returns the value of a variable, unless it is empty. Fails if it is not UTF-8.
     pub fn text(&self, name: &str) -> Result<Option<&str>, Error> {
         self.value(name)
-            .map(|value| value.to_str().ok_or_else(|| local(format!("{name} is no text"))))
+            .map(|value| value.to_str().ok_or_else(|| local(format!("{name} is not valid UTF-8"))))
             .transpose()
     }
 
@@ -102,7 +102,7 @@ impl Places {
     /// Returns the default paths for this environment and the current directory.
     pub fn new(variables: &Variables) -> Result<Self, Error> {
         let folder = std::env::current_dir().map_err(|error| local(format!("the current folder: {error}")))?;
-        // Users who name all files need no home; services have none.
+        // Services have no home directory, and users who name all files explicitly do not need one.
         let home = || variables.home().unwrap_or_else(|| PathBuf::from("/nonexistent"));
         let base = variables.path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
         Ok(Self {

@@ -5,22 +5,22 @@ use std::io;
 use symbolon_client::Error;
 use symbolon_wire::Code;
 
-/// An error in a file or setting of this machine.
+/// Returns an error about a file or setting of this machine.
 pub fn local(message: impl Into<String>) -> Error {
     Error::new(Code::Local, message)
 }
 
-/// An invalid command line.
+/// Returns an error about an invalid command line.
 pub fn usage(message: impl Into<String>) -> Error {
     Error::new(Code::Usage, message)
 }
 
-/// A file that could not be read or written.
+/// Returns the error for a file that could not be read or written.
 pub fn file(path: &std::path::Path, error: &io::Error) -> Error {
     local(format!("{}: {error}", path.display()))
 }
 
-/// Refuses an empty file, such as one that a full disk or a broken transfer left.
+/// Rejects an empty file, such as one left by a full disk or an interrupted transfer.
 pub fn not_empty(path: &std::path::Path, bytes: &[u8]) -> Result<(), Error> {
     match bytes.is_empty() {
         true => Err(usage(format!("{} is empty", path.display())).next("have it sent again, as a file")),

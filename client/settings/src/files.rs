@@ -6,34 +6,35 @@ use symbolon_client::Error;
 
 use crate::errors::file;
 
-/// Who may read a new file.
+/// The users who may read a new file.
 #[derive(Debug, Clone, Copy)]
 pub enum Readers {
-    /// Only its owner.
+    /// Only the file's owner (mode 0600).
     Owner,
-    /// For files that go from person to person.
+    /// All users (mode 0644), for files that people pass on to each other.
     All,
-    /// Those of the file that it replaces, by its mode.
+    /// The same users as for the file that is replaced, given as that file's mode.
     Same(u32),
 }
 
-/// Replaces a file atomically. A link to it stays one, because people keep their settings elsewhere.
+/// Replaces a file atomically. A symbolic link is preserved and its target is replaced, because people keep their
+/// settings elsewhere.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
-    let place = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
-    let new = written(&place, content, readers)?;
-    new.persist(&place).map_err(|error| file(path, &error.error))?;
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
+    let temporary = write_temporary(&target, content, readers)?;
+    temporary.persist(&target).map_err(|error| file(path, &error.error))?;
     Ok(())
 }
 
 /// Creates a file atomically; fails if it exists.
 pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
-    let new = written(path, content, readers)?;
-    new.persist_noclobber(path).map_err(|error| file(path, &error.error))?;
+    let temporary = write_temporary(path, content, readers)?;
+    temporary.persist_noclobber(path).map_err(|error| file(path, &error.error))?;
     Ok(())
 }
 
 /// Writes the content to a temporary file beside `path`.
-fn written(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::NamedTempFile, Error> {
+fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::NamedTempFile, Error> {
     use std::io::Write;
     use std::os::unix::fs::PermissionsExt;
     let folder = path
@@ -45,14 +46,14 @@ fn written(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::Na
         Readers::All => 0o644,
         Readers::Same(mode) => mode,
     };
-    let failed = |error: std::io::Error| file(path, &error);
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    let mut new = tempfile::Builder::new()
+    let to_error = |error: std::io::Error| file(path, &error);
+    std::fs::create_dir_all(folder).map_err(to_error)?;
+    let mut temporary = tempfile::Builder::new()
         .permissions(std::fs::Permissions::from_mode(mode))
         .tempfile_in(folder)
-        .map_err(failed)?;
-    new.write_all(content)
-        .and_then(|()| new.as_file().sync_all())
-        .map_err(failed)?;
-    Ok(new)
+        .map_err(to_error)?;
+    temporary.write_all(content)
+        .and_then(|()| temporary.as_file().sync_all())
+        .map_err(to_error)?;
+    Ok(temporary)
 }

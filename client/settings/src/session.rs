@@ -19,21 +19,21 @@ use crate::errors::local;
 use crate::files::{Readers, replace_file};
 use crate::settings::Settings;
 
-/// Fails within a run, which hides the user's login, configuration and logs.
+/// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
 pub fn outside_of_runs(variables: &Variables) -> Result<(), Error> {
     if !variables.is_set(INSIDE_RUN) {
         return Ok(());
     }
-    let hidden = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
-    Err(hidden
+    let error = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
+    Err(error
         .next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
 }
 
-/// The address of the chosen cluster.
+/// Returns the address of the selected cluster.
 pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
     let text = settings.endpoint.as_deref().ok_or_else(|| {
-        if let Err(hidden) = outside_of_runs(&settings.variables) {
-            return hidden;
+        if let Err(error) = outside_of_runs(&settings.variables) {
+            return error;
         }
         local("no cluster is chosen")
             .because("neither --endpoint nor SYMBOLON_ENDPOINT nor a configuration file names one")
@@ -66,10 +66,10 @@ pub fn identity(
     })?;
     let mut tokens = None;
     if settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0") {
-        let none = || {
+        let no_token = || {
             local(format!("{SHOW_TOKEN} is set, and the platform has given no token")).next("see docs/logins/README.md")
         };
-        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(none)?);
+        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(no_token)?);
     }
     load(path, tokens)
 }
@@ -82,7 +82,8 @@ pub struct Connection {
     pub warning: Option<String>,
 }
 
-/// Connects, and caches the roster. The timeout limits each answer; `within` limits all requests together.
+/// Connects to the cluster and caches its roster. The timeout in `settings` limits each answer, and `within` limits all
+/// requests together.
 pub async fn connect(
     settings: &Settings,
     endpoint: Endpoint,
@@ -92,49 +93,51 @@ pub async fn connect(
     let until = within.and_then(|within| Instant::now().checked_add(within));
     let cache = roster_file(settings, &endpoint);
     let cached = cached_roster(&cache);
-    let known = cached.clone();
+    let previous_rosters = cached.clone();
     let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
     let client = match connecting.await {
         Ok(client) => client,
-        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster(error, settings, &endpoint).await),
-        Err(error) => return Err(not_running(error, settings)),
+        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster_rollback(error, settings, &endpoint).await),
+        Err(error) => return Err(explain_unreachable_dev_cluster(error, settings)),
     };
     let rosters = client.rosters();
     let mut warning = None;
-    if known.as_ref() != Some(&rosters)
+    if previous_rosters.as_ref() != Some(&rosters)
         && let Err(error) = replace_file(&cache, &rosters, Readers::Owner)
     {
         // The cache only saves a round trip next time.
         warning = Some(format!(
-            "the cluster's roster is fetched each time, as it cannot be kept: {}",
+            "the cluster's roster is fetched each time, because it cannot be cached: {}",
             error.message
         ));
     }
     Ok(Connection { client, warning })
 }
 
-/// Returns the cached rosters and those that the cluster shows, if the latter lack the newest cached one.
+/// Detects a rollback of the roster: returns the cached rosters and the cluster's rosters if the cluster lacks the
+/// newest cached one.
 pub async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
     let cached = cached_roster(&roster_file(settings, endpoint));
-    let known = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
-    let Some(known) = known.filter(|known| !known.steps().is_empty()) else {
+    let cached_rosters = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
+    let Some(cached_rosters) = cached_rosters.filter(|cached_rosters| !cached_rosters.steps().is_empty()) else {
         return Ok(None);
     };
-    let listed = known.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
-    let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(listed).collect();
-    let everywhere = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
-    let (newest, options) = (known.newest(), options(settings, None));
-    // A replaced node that still runs shows an earlier roster too, so any node that is up to date goes first.
-    let shown = match later_rosters(&everywhere, newest.version.checked_sub(1), &options).await {
-        Ok(shown) => shown,
-        Err(_) => later_rosters(&everywhere, None, &options).await?,
+    let roster_hosts = cached_rosters.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
+    let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(roster_hosts).collect();
+    let all_hosts = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
+    let (newest, options) = (cached_rosters.newest(), options(settings, None));
+    // A replaced node that still runs also shows an earlier roster, so prefer any node that is up to date.
+    let cluster_rosters = match later_rosters(&all_hosts, newest.version.checked_sub(1), &options).await {
+        Ok(cluster_rosters) => cluster_rosters,
+        Err(_) => later_rosters(&all_hosts, None, &options).await?,
     };
-    Ok(shown.of_hash(&newest.hash).is_none().then_some((known, shown)))
+    Ok(cluster_rosters.of_hash(&newest.hash).is_none().then_some((cached_rosters, cluster_rosters)))
 }
 
-/// Replaces the error about nodes that do not prove themselves, if the cause is an earlier roster.
-async fn explain_roster(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
-    let Ok(Some((known, shown))) = went_back(settings, endpoint).await else {
+/// Replaces the error about nodes that fail to prove their identity with a clearer one, if the cause is that the
+/// cluster shows an earlier roster.
+async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
+    let Ok(Some((cached_rosters, cluster_rosters))) = went_back(settings, endpoint).await else {
         return error;
     };
     Error::new(
@@ -143,8 +146,8 @@ async fn explain_roster(error: Error, settings: &Settings, endpoint: &Endpoint) 
     )
     .because(format!(
         "it shows roster {} without the change that made roster {}, which is kept in {}",
-        shown.newest().version,
-        known.newest().version,
+        cluster_rosters.newest().version,
+        cached_rosters.newest().version,
         roster_file(settings, endpoint).display()
     ))
     .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
@@ -161,17 +164,17 @@ fn options(settings: &Settings, until: Option<Instant>) -> Options {
     }
 }
 
-/// Connects to nodes that may be sealed.
+/// Connects to nodes that may be sealed, in order to unseal them.
 pub async fn unsealer(settings: &Settings, endpoint: Endpoint, identity: Arc<Identity>) -> Result<Unsealer, Error> {
     let cached = cached_roster(&roster_file(settings, &endpoint));
     Unsealer::connect(&endpoint, cached, identity, options(settings, None)).await
 }
 
-/// A cluster of `symbolon dev` that does not answer has usually been stopped: says how to start it. If its nodes run, they
-/// are busy.
-fn not_running(error: Error, settings: &Settings) -> Error {
+/// Adds advice to the error if a cluster of `symbolon dev` is unreachable. Usually it was stopped, and the advice says
+/// how to start it. If its nodes are running, they are busy.
+fn explain_unreachable_dev_cluster(error: Error, settings: &Settings) -> Error {
     match &settings.dev_folder {
-        Some(folder) if error.code == Code::Unreachable && some_run(folder) => error
+        Some(folder) if error.code == Code::Unreachable && any_node_is_running(folder) => error
             .because("its nodes run, and do not answer in time: this machine may be busy")
             .next("try again, with a longer --timeout"),
         Some(folder) if error.code == Code::Unreachable => error.next(format!(
@@ -182,15 +185,15 @@ fn not_running(error: Error, settings: &Settings) -> Error {
     }
 }
 
-/// Whether a node of the cluster in this folder runs.
-fn some_run(folder: &Path) -> bool {
-    let runs = |id: std::fs::DirEntry| {
+/// Returns whether any node of the development cluster in this directory is running.
+fn any_node_is_running(folder: &Path) -> bool {
+    let is_running = |id: std::fs::DirEntry| {
         let id = std::fs::read_to_string(id.path()).unwrap_or_default();
         let process = Path::new("/proc").join(id.trim()).join("comm");
         std::fs::read_to_string(process).is_ok_and(|name| name.trim() == "symbolon-node")
     };
-    let ids = std::fs::read_dir(folder.join("run"));
-    ids.is_ok_and(|ids| ids.flatten().any(runs))
+    let pid_files = std::fs::read_dir(folder.join("run"));
+    pid_files.is_ok_and(|pid_files| pid_files.flatten().any(is_running))
 }
 
 /// Returns the newest cached roster of this cluster, if there is a valid one.
@@ -200,8 +203,9 @@ pub fn newest_cached_roster(settings: &Settings, endpoint: &Endpoint) -> Option<
     Some(rosters.newest().clone())
 }
 
-/// The file that caches this cluster's roster, beside the user's configuration. Its name depends on the whole address:
-/// a user who names other hosts wants them to be tried, so the roster is fetched from them.
+/// Returns the path of the file that caches this cluster's roster, next to the user's configuration. The file name
+/// depends on the whole address: a user who names other hosts wants them to be tried, so the roster is fetched from
+/// them.
 pub fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
     let folder = settings.user_file.parent().map(Path::to_path_buf).unwrap_or_default();
     folder.join("rosters").join(format!(
@@ -210,7 +214,7 @@ pub fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
     ))
 }
 
-/// The cached rosters, if they can be read. It saves a connection, and is verified again.
+/// Returns the cached rosters, if they can be read. The cache saves a connection, and its content is verified again.
 fn cached_roster(path: &Path) -> Option<Bytes> {
     let bytes = std::fs::read(path).ok()?;
     (bytes.len() <= RESPONSE_BYTES_MAX).then(|| bytes.into())

@@ -1,5 +1,5 @@
-//! Resolves settings. The first of these that has a value counts: the caller's override, a `SYMBOLON_*` variable that
-//! is not empty, the project file, the user file, the system file, the default.
+//! Resolves settings. The first of these sources that has a value wins: the caller's override, a `SYMBOLON_*` variable
+//! that is not empty, the project file, the user file, the system file, the default.
 //!
 //! ```toml
 //! # ~/.config/symbolon/config.toml, /etc/symbolon/config.toml
@@ -15,8 +15,8 @@
 //! hosts = ["api.acme.example"]
 //! ```
 //!
-//! A project file (`.symbolon.toml`, in this folder or above) chooses a context by name and cannot define one: the
-//! author of a repository must not decide where its users' values go.
+//! A project file (`.symbolon.toml`, in the current directory or above) selects a context by name and cannot define
+//! one, because the author of a repository must not decide where its users' secrets go.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -32,10 +32,10 @@ use crate::environment::{Places, Variables};
 use crate::errors::{file, local};
 use crate::text;
 
-/// Default of `--timeout`: an election takes a second or two, and people wait ten.
+/// The default of `--timeout`. A leader election takes a second or two, and people are willing to wait ten.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Largest configuration file, in bytes.
+/// The maximum size of a configuration file, in bytes.
 pub const CONFIG_BYTES_MAX: u64 = 256 * 1024;
 
 /// The name of project files.
@@ -137,7 +137,7 @@ impl<Format> Default for ProjectFile<Format> {
     }
 }
 
-/// One context.
+/// One context in a configuration file: a cluster's address and the identity to use with it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ContextEntry {
@@ -146,8 +146,9 @@ struct ContextEntry {
 }
 
 impl Settings {
-    /// Resolves the settings. `overrides` come first, then the environment, then files, field by field. A context brings both address
-    /// and identity; if `overrides` name it, they override those of the environment.
+    /// Resolves the settings field by field: `overrides` come first, then the environment, then the files. A context
+    /// provides both an address and an identity. If `overrides` name the context, both take precedence over the
+    /// environment.
     pub fn resolve<Format: DeserializeOwned, Api: DeserializeOwned>(
         overrides: Overrides,
         variables: &Variables,
@@ -155,17 +156,17 @@ impl Settings {
     ) -> Result<(Self, ProgramSettings<Format, Api>), Error> {
         let config = overrides.config.or_else(|| variables.path("SYMBOLON_CONFIG"));
         let config = config.map(|path| variables.expand_home(&path));
-        let named = config.is_some();
+        let user_file_is_required = config.is_some();
         let user_file = config.unwrap_or_else(|| places.user_file.clone());
         let mut files = Vec::new();
         let project_path = find_project(&places.folder);
-        let project: ProjectFile<Format> = read(project_path.as_deref(), &mut files, false).map_err(project_hint)?;
-        let user: ConfigFile<Format, Api> = read(Some(&user_file), &mut files, named)?;
+        let project: ProjectFile<Format> = read(project_path.as_deref(), &mut files, false).map_err(add_project_file_hint)?;
+        let user: ConfigFile<Format, Api> = read(Some(&user_file), &mut files, user_file_is_required)?;
         let system: ConfigFile<Format, Api> = read(Some(&places.system_file), &mut files, false)?;
 
         let context_is_overridden = overrides.context.is_some();
-        let of_variables = || Ok(variables.text("SYMBOLON_CONTEXT")?.map(str::to_owned));
-        let explicit_context = either(overrides.context, of_variables)?;
+        let context_variable = || Ok(variables.text("SYMBOLON_CONTEXT")?.map(str::to_owned));
+        let explicit_context = override_or_variable(overrides.context, context_variable)?;
         let default_context = user.context.clone().or_else(|| system.context.clone());
         let project_selects_context =
             explicit_context.is_none() && project.context.is_some() && project.context != default_context;
@@ -181,17 +182,17 @@ impl Settings {
             )?),
             None => None,
         };
-        let of_entry = entry.as_ref().and_then(|entry| entry.identity.clone());
+        let context_identity = entry.as_ref().and_then(|entry| entry.identity.clone());
         let (endpoint, other_identity) = match context_is_overridden {
-            true => (None, of_entry.or_else(|| variables.path("SYMBOLON_IDENTITY"))),
+            true => (None, context_identity.or_else(|| variables.path("SYMBOLON_IDENTITY"))),
             false => (
                 variables.text("SYMBOLON_ENDPOINT")?.map(str::to_owned),
-                variables.path("SYMBOLON_IDENTITY").or(of_entry),
+                variables.path("SYMBOLON_IDENTITY").or(context_identity),
             ),
         };
         let endpoint = overrides.endpoint.or(endpoint);
-        let of_context = entry.as_ref().filter(|_| endpoint.is_none());
-        let dev_folder = of_context.and_then(|entry| dev_folder(entry.identity.as_deref()?));
+        let active_entry = entry.as_ref().filter(|_| endpoint.is_none());
+        let dev_folder = active_entry.and_then(|entry| dev_folder(entry.identity.as_deref()?));
         let identity = overrides
             .identity
             .or(other_identity)
@@ -199,12 +200,12 @@ impl Settings {
         let mut private = private_files(&user_file);
         private.extend(symbolon_client::tokens::folder());
         let contexts = [(&user, &user_file), (&system, &places.system_file)];
-        let others = contexts
+        let context_identities = contexts
             .into_iter()
             .flat_map(|(config, path)| identities(config, path, variables));
-        private.extend(identity.iter().cloned().chain(others).map(cluster_or_identity));
+        private.extend(identity.iter().cloned().chain(context_identities).map(dev_directory_or_identity));
         let timeout_text = project.timeout.or(user.timeout).or(system.timeout);
-        let timeout = match (either(overrides.timeout, || timeout_variable(variables))?, timeout_text) {
+        let timeout = match (override_or_variable(overrides.timeout, || timeout_variable(variables))?, timeout_text) {
             (Some(timeout), _) => timeout,
             (None, Some(text)) => parse_duration(&text).map_err(|error| local(format!("timeout: {error}")))?,
             (None, None) => TIMEOUT,
@@ -237,33 +238,33 @@ fn timeout_variable(variables: &Variables) -> Result<Option<Duration>, Error> {
     variables.text("SYMBOLON_TIMEOUT")?.map(parse).transpose()
 }
 
-/// Returns the override, or else the variable. With an override, a bad variable does not matter.
-fn either<T>(given: Option<T>, variable: impl FnOnce() -> Result<Option<T>, Error>) -> Result<Option<T>, Error> {
-    match given {
-        Some(given) => Ok(Some(given)),
+/// Returns the override, or else the value of the variable. If there is an override, an invalid variable is ignored.
+fn override_or_variable<T>(override_value: Option<T>, variable: impl FnOnce() -> Result<Option<T>, Error>) -> Result<Option<T>, Error> {
+    match override_value {
+        Some(override_value) => Ok(Some(override_value)),
         None => variable(),
     }
 }
 
-/// Beside the user's configuration: the references of `.env` files that the user has agreed to.
+/// The file, next to the user's configuration, that lists the references in `.env` files that the user has confirmed.
 pub const AGREED_REFERENCES: &str = "agreed-references";
-/// Beside the user's configuration: the hosts that the user has agreed to send keys to.
+/// The file, next to the user's configuration, that lists the hosts to which the user has agreed to send API keys.
 pub const AGREED_HOSTS: &str = "agreed-hosts";
-/// Beside the user's configuration: the list of MCP servers.
+/// The file, next to the user's configuration, that lists the MCP servers.
 pub const MCP_SERVERS: &str = "mcp.toml";
-/// Beside the user's configuration: the directory with the tools of MCP servers.
+/// The directory, next to the user's configuration, that holds the tools of MCP servers.
 pub const MCP_TOOLS: &str = "mcp";
-/// Beside the user's configuration: the directory with the logs of runs.
+/// The directory, next to the user's configuration, that holds the logs of runs.
 pub const RUN_LOGS: &str = "runs";
 
-/// The user's configuration, and the files beside it.
+/// Returns the paths of the user's configuration and of our files next to it.
 fn private_files(user_file: &Path) -> Vec<PathBuf> {
     let folder = user_file.parent().unwrap_or_else(|| Path::new("."));
     if user_file.ends_with("symbolon/config.toml") {
         return vec![folder.to_path_buf()];
     }
-    // Another folder may be the project's own: name only our files in it.
-    let beside = [
+    // Any other directory may belong to a project, so list only our files in it.
+    let own_files = [
         "rosters",
         RUN_LOGS,
         MCP_SERVERS,
@@ -272,15 +273,16 @@ fn private_files(user_file: &Path) -> Vec<PathBuf> {
         AGREED_HOSTS,
     ]
     .map(|name| folder.join(name));
-    beside.into_iter().chain([user_file.to_path_buf()]).collect()
+    own_files.into_iter().chain([user_file.to_path_buf()]).collect()
 }
 
-/// The whole folder of a `symbolon dev` cluster if the identity is its operator's, because more keys are there.
-fn cluster_or_identity(identity: PathBuf) -> PathBuf {
+/// Returns the whole directory of a `symbolon dev` cluster if the identity is its operator's, because more keys are
+/// stored there. Otherwise returns the identity file.
+fn dev_directory_or_identity(identity: PathBuf) -> PathBuf {
     dev_folder(&identity).unwrap_or(identity)
 }
 
-/// The identities that a file names.
+/// Returns the identity files that the contexts of a configuration file name.
 fn identities<Format, Api>(
     config: &ConfigFile<Format, Api>,
     path: &Path,
@@ -293,17 +295,17 @@ fn identities<Format, Api>(
         .filter_map(move |entry| Some(folder.join(variables.expand_home(entry.identity.as_ref()?))))
 }
 
-/// The folder of the cluster whose operator has this identity, if it is one that `symbolon dev` made.
+/// Returns the directory of the `symbolon dev` cluster whose operator has this identity, if there is such a cluster.
 pub fn dev_folder(identity: &Path) -> Option<PathBuf> {
     let folder = identity.parent()?.parent()?;
     folder.join(DEV_CLUSTER_FILE).is_file().then(|| folder.to_path_buf())
 }
 
-/// The project file of this folder or the nearest above.
+/// Returns the project file in this directory or in the nearest parent that has one.
 fn find_project(folder: &Path) -> Option<PathBuf> {
     folder
         .ancestors()
-        .map(|above| above.join(PROJECT_FILE))
+        .map(|directory| directory.join(PROJECT_FILE))
         .find(|path| path.is_file())
 }
 
@@ -314,13 +316,13 @@ pub fn read<T: Default + DeserializeOwned>(
     needed: bool,
 ) -> Result<T, Error> {
     let Some(path) = path else { return Ok(T::default()) };
-    let open = match std::fs::File::open(path) {
-        Ok(open) => open,
+    let opened_file = match std::fs::File::open(path) {
+        Ok(opened_file) => opened_file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !needed => return Ok(T::default()),
         Err(error) => return Err(file(path, &error)),
     };
     let mut bytes = Vec::new();
-    let read = open
+    let read = opened_file
         .take(CONFIG_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| file(path, &error))?;
@@ -333,25 +335,25 @@ pub fn read<T: Default + DeserializeOwned>(
     files.push(path.to_path_buf());
     let text = text::decode(&bytes).ok_or_else(|| text::no_text(path))?;
     toml::from_str(&text).map_err(|error| {
-        let what = format!("{} cannot be used: {}", path.display(), error.message());
+        let message = format!("{} cannot be used: {}", path.display(), error.message());
         let line = error
             .span()
             .map(|span| text.get(..span.start).unwrap_or_default().matches('\n').count() + 1);
         let invalid = match line {
-            Some(line) => local(what).because(format!("line {line} of {}", path.display())),
-            None => local(what),
+            Some(line) => local(message).because(format!("line {line} of {}", path.display())),
+            None => local(message),
         };
         invalid.next("correct it; docs/cli.md (Settings) shows such a file")
     })
 }
 
-fn project_hint(error: Error) -> Error {
+fn add_project_file_hint(error: Error) -> Error {
     error.next(format!(
         "a {PROJECT_FILE} may only set context, output and timeout; define contexts in ~/.config/symbolon/config.toml"
     ))
 }
 
-/// A context, its identity made relative to the file that defines it.
+/// Looks up a context by name, and resolves its identity path relative to the file that defines it.
 fn find_context<Format, Api>(
     name: &str,
     user: &ConfigFile<Format, Api>,
@@ -360,12 +362,12 @@ fn find_context<Format, Api>(
     system_file: &Path,
     variables: &Variables,
 ) -> Result<ContextEntry, Error> {
-    let known = [(user, user_file), (system, system_file)];
-    let found = known
+    let configs = [(user, user_file), (system, system_file)];
+    let definition = configs
         .into_iter()
         .find_map(|(config, path)| config.contexts.get(name).map(|entry| (entry, path)));
-    let Some((entry, path)) = found else {
-        let names: Vec<&str> = known
+    let Some((entry, path)) = definition else {
+        let names: Vec<&str> = configs
             .iter()
             .flat_map(|(config, _)| config.contexts.keys().map(String::as_str))
             .collect();

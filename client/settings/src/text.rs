@@ -7,11 +7,11 @@ use zeroize::Zeroizing;
 
 use crate::errors::{file, local, usage};
 
-const UTF8: &[u8] = &[0xef, 0xbb, 0xbf];
-const LITTLE: &[u8] = &[0xff, 0xfe];
-const BIG: &[u8] = &[0xfe, 0xff];
+const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
+const UTF16_LE_BOM: &[u8] = &[0xff, 0xfe];
+const UTF16_BE_BOM: &[u8] = &[0xfe, 0xff];
 
-/// Reads a file of text.
+/// Reads a text file in UTF-8 or UTF-16.
 pub fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     decode(&bytes)
@@ -30,49 +30,49 @@ pub fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// The error for a file that is not text.
+/// Returns the error for a file that is not text.
 pub fn no_text(path: &Path) -> Error {
-    local(format!("{} is no text in UTF-8 or UTF-16", path.display())).next("save it as UTF-8")
+    local(format!("{} is not text in UTF-8 or UTF-16", path.display())).next("save it as UTF-8")
 }
 
-/// Whether the bytes begin with a byte-order mark, as Windows editors write it.
+/// Returns whether the bytes begin with a byte-order mark, as Windows editors write it.
 pub fn has_mark(bytes: &[u8]) -> bool {
-    [UTF8, LITTLE, BIG].iter().any(|mark| bytes.starts_with(mark))
+    [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM].iter().any(|mark| bytes.starts_with(mark))
 }
 
-/// The text, without its byte-order mark. It may hold a value, so it is wiped.
+/// Decodes UTF-8 or UTF-16 text, without its byte-order mark. The text may hold a secret, so it is wiped when dropped.
 pub fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+    let decode_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2);
-        let whole = units.remainder().is_empty();
+        let has_even_length = units.remainder().is_empty();
         let units: Zeroizing<Vec<u16>> =
             Zeroizing::new(units.filter_map(|pair| Some(unit(pair.try_into().ok()?))).collect());
-        whole.then(|| String::from_utf16(&units).ok()).flatten()
+        has_even_length.then(|| String::from_utf16(&units).ok()).flatten()
     };
-    let text = if let Some(rest) = bytes.strip_prefix(LITTLE) {
-        wide(rest, u16::from_le_bytes)
-    } else if let Some(rest) = bytes.strip_prefix(BIG) {
-        wide(rest, u16::from_be_bytes)
+    let text = if let Some(rest) = bytes.strip_prefix(UTF16_LE_BOM) {
+        decode_utf16(rest, u16::from_le_bytes)
+    } else if let Some(rest) = bytes.strip_prefix(UTF16_BE_BOM) {
+        decode_utf16(rest, u16::from_be_bytes)
     } else {
-        let rest = bytes.strip_prefix(UTF8).unwrap_or(bytes);
+        let rest = bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes);
         std::str::from_utf8(rest).ok().map(str::to_owned)
     };
     text.map(Zeroizing::new)
 }
 
-/// A text with the encoding and the byte-order mark that these bytes have.
+/// Encodes `text` with the same encoding and byte-order mark as `bytes`.
 pub fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
     let units = || [0xfeff].into_iter().chain(text.encode_utf16());
     Zeroizing::new(
-        match [UTF8, LITTLE, BIG].into_iter().find(|mark| bytes.starts_with(mark)) {
-            Some(LITTLE) => units().flat_map(u16::to_le_bytes).collect(),
-            Some(BIG) => units().flat_map(u16::to_be_bytes).collect(),
+        match [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM].into_iter().find(|mark| bytes.starts_with(mark)) {
+            Some(UTF16_LE_BOM) => units().flat_map(u16::to_le_bytes).collect(),
+            Some(UTF16_BE_BOM) => units().flat_map(u16::to_be_bytes).collect(),
             mark => [mark.unwrap_or_default(), text.as_bytes()].concat(),
         },
     )
 }
 
-/// A word as shells read it back.
+/// Quotes a word for a shell, if it needs quoting.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@=,+%".contains(&byte);
     match !word.is_empty() && word.bytes().all(is_plain) {
@@ -81,7 +81,7 @@ pub fn shell_word(word: &str) -> String {
     }
 }
 
-/// Words as a command line, for copying.
+/// Joins words into a command line that can be copied into a shell.
 pub fn shell_words(words: &[String]) -> String {
     let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
     words.join(" ")
@@ -97,9 +97,9 @@ mod tests {
         let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         for saved in [
             text.as_bytes().to_vec(),
-            [UTF8, text.as_bytes()].concat(),
-            [LITTLE, &wide(u16::to_le_bytes)].concat(),
-            [BIG, &wide(u16::to_be_bytes)].concat(),
+            [UTF8_BOM, text.as_bytes()].concat(),
+            [UTF16_LE_BOM, &wide(u16::to_le_bytes)].concat(),
+            [UTF16_BE_BOM, &wide(u16::to_be_bytes)].concat(),
         ] {
             assert_eq!(decode(&saved).unwrap().as_str(), text);
         }

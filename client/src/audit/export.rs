@@ -1,4 +1,5 @@
-//! An audit log in a directory. It can be verified anywhere, offline, from the pinned genesis hash alone:
+//! Exports an audit log to a directory. The export can be verified anywhere, offline, from the pinned genesis hash
+//! alone:
 //!
 //! | file | content |
 //! |---|---|
@@ -29,34 +30,34 @@ use symbolon_wire::roster::{Roster, RosterError};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::{Code, Message, v1};
 
-const ROSTER: &str = "genesis.roster";
-const LATER_ROSTERS: &str = "rosters";
-const BOOTS: &str = "boots";
-const CHECKPOINT: &str = "checkpoint";
-const LEAVES: &str = "leaves";
-const HASHES: &str = "hashes";
+const GENESIS_ROSTER_FILE: &str = "genesis.roster";
+const LATER_ROSTERS_FILE: &str = "rosters";
+const BOOTS_FILE: &str = "boots";
+const CHECKPOINT_FILE: &str = "checkpoint";
+const LEAVES_FILE: &str = "leaves";
+const HASHES_FILE: &str = "hashes";
 
-/// Longest boot statement, bytes.
+/// The maximum size of a boot statement, in bytes.
 const BOOT_BYTES_MAX: usize = 1024;
 
 /// Maximum number of boots: one a minute for two years.
 const BOOTS_MAX: usize = 1 << 20;
 
-fn failed(path: &Path, error: &io::Error) -> Error {
+fn io_error(path: &Path, error: &io::Error) -> Error {
     Error::new(Code::Local, format!("{}: {error}", path.display()))
 }
 
-/// The error for a file of an export that cannot be read: an incomplete export proves nothing.
-fn broken(path: &Path, error: &io::Error) -> Error {
-    let what = match error.kind() {
+/// Returns the error for a file of an export that cannot be read. An incomplete export proves nothing.
+fn damaged_export_error(path: &Path, error: &io::Error) -> Error {
+    let problem = match error.kind() {
         ErrorKind::NotFound => "is missing",
         ErrorKind::UnexpectedEof => "is cut short",
         ErrorKind::InvalidData => "is damaged",
-        _ => return failed(path, error),
+        _ => return io_error(path, error),
     };
     Error::new(
         Code::AuditBroken,
-        format!("the export is incomplete: {} {what}", path.display()),
+        format!("the export is incomplete: {} {problem}", path.display()),
     )
     .next("symbolon audit export --node N --to NEW-FOLDER, or get the files again")
 }
@@ -66,49 +67,49 @@ fn broken(path: &Path, error: &io::Error) -> Error {
 /// # Errors
 /// As [`super::verify`]; [`Code::Local`], which names the file. Files written until then are kept for inspection.
 pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, Error> {
-    fs::create_dir(dir).map_err(|error| failed(dir, &error))?;
+    fs::create_dir(dir).map_err(|error| io_error(dir, &error))?;
     let create = |name: &str| {
         let path = dir.join(name);
         File::create_new(&path)
             .map(BufWriter::new)
-            .map_err(|error| failed(&path, &error))
+            .map_err(|error| io_error(&path, &error))
     };
-    let (mut leaves, mut hashes) = (create(LEAVES)?, create(HASHES)?);
-    let walked = walk(client, node, |leaf, hash| {
-        write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf)).map_err(|error| failed(&dir.join(LEAVES), &error))?;
+    let (mut leaves, mut hashes) = (create(LEAVES_FILE)?, create(HASHES_FILE)?);
+    let fetched_log = walk(client, node, |leaf, hash| {
+        write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf)).map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;
         hashes
             .write_all(hash)
-            .map_err(|error| failed(&dir.join(HASHES), &error))
+            .map_err(|error| io_error(&dir.join(HASHES_FILE), &error))
     })
     .await?;
-    let mut boots = create(BOOTS)?;
-    for statement in &walked.first.statements {
-        write_framed(&mut boots, &statement.encode_to_vec()).map_err(|error| failed(&dir.join(BOOTS), &error))?;
+    let mut boots = create(BOOTS_FILE)?;
+    for statement in &fetched_log.first.statements {
+        write_framed(&mut boots, &statement.encode_to_vec()).map_err(|error| io_error(&dir.join(BOOTS_FILE), &error))?;
     }
-    for (name, file) in [(LEAVES, leaves), (HASHES, hashes), (BOOTS, boots)] {
+    for (name, file) in [(LEAVES_FILE, leaves), (HASHES_FILE, hashes), (BOOTS_FILE, boots)] {
         let synced = file
             .into_inner()
             .map_err(io::IntoInnerError::into_error)
             .and_then(|file| file.sync_all());
-        synced.map_err(|error| failed(&dir.join(name), &error))?;
+        synced.map_err(|error| io_error(&dir.join(name), &error))?;
     }
     let rosters = &client.inner().net.rosters;
     let mut files = vec![
-        (CHECKPOINT, walked.first.checkpoint.clone()),
-        (ROSTER, rosters.genesis().encoded.clone()),
+        (CHECKPOINT_FILE, fetched_log.first.checkpoint.clone()),
+        (GENESIS_ROSTER_FILE, rosters.genesis().encoded.clone()),
     ];
     if !rosters.steps().is_empty() {
         let mut steps = Vec::new();
         for step in rosters.steps() {
             write_framed(&mut steps, &step.encode_to_vec())
-                .map_err(|error| failed(&dir.join(LATER_ROSTERS), &error))?;
+                .map_err(|error| io_error(&dir.join(LATER_ROSTERS_FILE), &error))?;
         }
-        files.push((LATER_ROSTERS, steps.into()));
+        files.push((LATER_ROSTERS_FILE, steps.into()));
     }
     for (name, bytes) in files {
-        fs::write(dir.join(name), bytes).map_err(|error| failed(&dir.join(name), &error))?;
+        fs::write(dir.join(name), bytes).map_err(|error| io_error(&dir.join(name), &error))?;
     }
-    Ok(walked.audited)
+    Ok(fetched_log.audited)
 }
 
 /// Verifies an exported log, trusting nothing but the hash of the genesis roster.
@@ -117,134 +118,134 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
 /// [`Code::AuditBroken`], with the first bad entry if it is known; [`Code::NotTheNode`] if the roster or a boot
 /// statement does not verify; [`Code::Local`], which names the unreadable file.
 pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
-    let found = dir.read_dir().map_err(|error| failed(dir, &error))?;
-    if found.count() == 0 {
+    let entries = dir.read_dir().map_err(|error| io_error(dir, &error))?;
+    if entries.count() == 0 {
         return Err(Error::new(Code::Local, format!("{} is empty", dir.display()))
-            .next("give the folder that symbolon audit export wrote"));
+            .next("pass the directory that symbolon audit export wrote"));
     }
-    let roster = read_whole(&dir.join(ROSTER), ROSTER_BYTES_MAX)?;
-    let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|bad| match bad {
-        RosterError::NotCanonical => broken(&dir.join(ROSTER), &ErrorKind::InvalidData.into()),
-        bad => Error::new(Code::NotTheNode, format!("{ROSTER}: {bad}")),
+    let roster = read_limited(&dir.join(GENESIS_ROSTER_FILE), ROSTER_BYTES_MAX)?;
+    let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|defect| match defect {
+        RosterError::NotCanonical => damaged_export_error(&dir.join(GENESIS_ROSTER_FILE), &ErrorKind::InvalidData.into()),
+        defect => Error::new(Code::NotTheNode, format!("{GENESIS_ROSTER_FILE}: {defect}")),
     })?;
     let cluster = roster.cluster;
-    let rosters = read_rosters(&dir.join(LATER_ROSTERS), roster)?;
-    let (node, boots) = read_boots(&dir.join(BOOTS), &rosters)?;
+    let rosters = read_rosters(&dir.join(LATER_ROSTERS_FILE), roster)?;
+    let (node, boots) = read_boots(&dir.join(BOOTS_FILE), &rosters)?;
     let mut verifier = Verifier::new(cluster, node);
     verifier.vouch(&boots);
-    let told = |defect: Defect| defect.told(node);
-    let note = read_whole(&dir.join(CHECKPOINT), NOTE_BYTES_MAX)?;
-    let cut = |name: &str| broken(&dir.join(name), &ErrorKind::UnexpectedEof.into());
+    let to_error = |defect: Defect| defect.to_error(node);
+    let note = read_limited(&dir.join(CHECKPOINT_FILE), NOTE_BYTES_MAX)?;
+    let truncated_error = |name: &str| damaged_export_error(&dir.join(name), &ErrorKind::UnexpectedEof.into());
     if !note.ends_with(b"\n") {
-        return Err(cut(CHECKPOINT));
+        return Err(truncated_error(CHECKPOINT_FILE));
     }
-    let checkpoint = verifier.checkpoint(&note).map_err(told)?;
+    let checkpoint = verifier.checkpoint(&note).map_err(to_error)?;
 
-    let path = dir.join(HASHES);
+    let path = dir.join(HASHES_FILE);
     let mut frontier = Frontier::new();
     let mut hashes = open(&path)?;
-    while let Some(hash) = read_array::<32>(&mut hashes).map_err(|error| broken(&path, &error))? {
+    while let Some(hash) = read_array::<32>(&mut hashes).map_err(|error| damaged_export_error(&path, &error))? {
         frontier.append(hash, |_, _, _| {});
     }
     // Hashes that lead to the signed root are those of the original leaves; other hashes prove nothing.
     if frontier.size() < checkpoint.size() {
-        return Err(cut(HASHES));
+        return Err(truncated_error(HASHES_FILE));
     }
-    let true_hashes = frontier.size() == checkpoint.size() && frontier.root() == *checkpoint.root();
+    let hashes_match_root = frontier.size() == checkpoint.size() && frontier.root() == *checkpoint.root();
     let mut hashes = open(&path)?;
 
-    let path = dir.join(LEAVES);
+    let path = dir.join(LEAVES_FILE);
     let mut leaves = open(&path)?;
-    while let Some(leaf) = read_framed(&mut leaves, LEAF_BYTES_MAX).map_err(|error| broken(&path, &error))? {
+    while let Some(leaf) = read_framed(&mut leaves, LEAF_BYTES_MAX).map_err(|error| damaged_export_error(&path, &error))? {
         let index = verifier.size();
         if index >= checkpoint.size() {
-            return Err(told(Defect::Changed { index }));
+            return Err(to_error(Defect::Changed { index }));
         }
-        let expected = read_array::<32>(&mut hashes).map_err(|error| broken(&dir.join(HASHES), &error))?;
+        let expected = read_array::<32>(&mut hashes).map_err(|error| damaged_export_error(&dir.join(HASHES_FILE), &error))?;
         if let (true, Some(hash)) = (leaf.is_empty(), expected) {
             verifier.push_hash(hash);
             continue;
         }
         let pushed = verifier.push(leaf);
         let changed = matches!(&pushed, Ok(hash) if expected != Some(*hash));
-        if true_hashes && (changed || pushed.is_err()) {
-            return Err(told(Defect::Changed { index }));
+        if hashes_match_root && (changed || pushed.is_err()) {
+            return Err(to_error(Defect::Changed { index }));
         }
-        pushed.map_err(told)?;
+        pushed.map_err(to_error)?;
     }
-    if true_hashes && verifier.size() < checkpoint.size() {
-        let mut error = cut(LEAVES);
+    if hashes_match_root && verifier.size() < checkpoint.size() {
+        let mut error = truncated_error(LEAVES_FILE);
         error.audit = Some((node, verifier.size()));
         return Err(error);
     }
-    let audited = verifier.finish(&checkpoint).map_err(told)?;
-    if true_hashes {
+    let audited = verifier.finish(&checkpoint).map_err(to_error)?;
+    if hashes_match_root {
         return Ok(audited);
     }
     Err(Error::new(
         Code::AuditBroken,
-        format!("{HASHES} was changed: the leaves are whole, and these are not their hashes"),
+        format!("{HASHES_FILE} was changed: the leaves are intact, but these are not their hashes"),
     )
     .next("export the log again: symbolon audit export"))
 }
 
-/// The rosters since genesis, verified.
+/// Reads and verifies the rosters that follow the genesis roster.
 fn read_rosters(path: &Path, genesis: Roster) -> Result<Rosters, Error> {
     let mut rosters = Rosters::since(genesis);
     if !path.exists() {
         return Ok(rosters);
     }
-    let refused = |why: String| Error::new(Code::NotTheNode, format!("{LATER_ROSTERS}: {why}"));
+    let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{LATER_ROSTERS_FILE}: {reason}"));
     let mut file = open(path)?;
-    while let Some(bytes) = read_framed(&mut file, RESPONSE_BYTES_MAX).map_err(|error| broken(path, &error))? {
-        let step = v1::RosterStep::decode(bytes).map_err(|_| broken(path, &ErrorKind::InvalidData.into()))?;
-        rosters.follow(&step, &AwsLc).map_err(|bad| refused(bad.to_string()))?;
+    while let Some(bytes) = read_framed(&mut file, RESPONSE_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))? {
+        let step = v1::RosterStep::decode(bytes).map_err(|_| damaged_export_error(path, &ErrorKind::InvalidData.into()))?;
+        rosters.follow(&step, &AwsLc).map_err(|error| invalid(error.to_string()))?;
     }
     Ok(rosters)
 }
 
-/// The boot statements, all of one node, verified.
+/// Reads and verifies the boot statements, which must all belong to one node. Returns that node and its boots.
 fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error> {
-    let refused = |why: String| Error::new(Code::NotTheNode, format!("{BOOTS}: {why}"));
+    let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{BOOTS_FILE}: {reason}"));
     let mut file = open(path)?;
     let (mut node, mut boots) = (None, Vec::new());
-    while let Some(bytes) = read_framed(&mut file, BOOT_BYTES_MAX).map_err(|error| broken(path, &error))? {
-        let statement = v1::BootKeys::decode(bytes).map_err(|_| refused("a statement does not parse".to_owned()))?;
+    while let Some(bytes) = read_framed(&mut file, BOOT_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))? {
+        let statement = v1::BootKeys::decode(bytes).map_err(|_| invalid("a statement does not parse".to_owned()))?;
         let index =
-            u16::try_from(statement.node).map_err(|_| refused(format!("there is no node {}", statement.node)))?;
-        let of = *node.get_or_insert(index);
-        boots.push(Boot::verify_under(rosters, of, &statement).map_err(|bad| refused(bad.to_string()))?);
+            u16::try_from(statement.node).map_err(|_| invalid(format!("there is no node {}", statement.node)))?;
+        let log_node = *node.get_or_insert(index);
+        boots.push(Boot::verify_under(rosters, log_node, &statement).map_err(|error| invalid(error.to_string()))?);
         if boots.len() > BOOTS_MAX {
-            return Err(refused(format!("more than {BOOTS_MAX} statements")));
+            return Err(invalid(format!("more than {BOOTS_MAX} statements")));
         }
     }
     node.map(|node| (node, boots))
-        .ok_or_else(|| refused("there is no statement".to_owned()))
+        .ok_or_else(|| invalid("there is no statement".to_owned()))
 }
 
 fn open(path: &Path) -> Result<BufReader<File>, Error> {
-    let file = File::open(path).map_err(|error| broken(path, &error))?;
-    let bytes = file.metadata().map_err(|error| failed(path, &error))?.len();
+    let file = File::open(path).map_err(|error| damaged_export_error(path, &error))?;
+    let bytes = file.metadata().map_err(|error| io_error(path, &error))?.len();
     if bytes > EXPORT_BYTES_MAX {
-        let what = format!(
+        let message = format!(
             "{} has {bytes} bytes; at most {EXPORT_BYTES_MAX} are read",
             path.display()
         );
-        return Err(Error::new(Code::TooLarge, what));
+        return Err(Error::new(Code::TooLarge, message));
     }
     Ok(BufReader::new(file))
 }
 
-fn read_whole(path: &Path, most: usize) -> Result<Bytes, Error> {
-    let file = File::open(path).map_err(|error| broken(path, &error))?;
+fn read_limited(path: &Path, bytes_max: usize) -> Result<Bytes, Error> {
+    let file = File::open(path).map_err(|error| damaged_export_error(path, &error))?;
     let mut bytes = Vec::new();
-    file.take(most as u64 + 1)
+    file.take(bytes_max as u64 + 1)
         .read_to_end(&mut bytes)
-        .map_err(|error| failed(path, &error))?;
-    if bytes.len() > most {
+        .map_err(|error| io_error(path, &error))?;
+    if bytes.len() > bytes_max {
         return Err(Error::new(
             Code::TooLarge,
-            format!("{} has more than {most} bytes", path.display()),
+            format!("{} has more than {bytes_max} bytes", path.display()),
         ));
     }
     Ok(bytes.into())

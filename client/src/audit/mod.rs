@@ -1,6 +1,6 @@
-//! Checks a node's audit log (docs/specs/audit.md): every leaf is valid, and belongs to this node and to a boot that
-//! its identity key vouches for; the leaves lead to the root of a checkpoint that such a boot signed (RFC 9162, C2SP
-//! tlog-checkpoint). Errors name a bad entry by its index.
+//! Verifies a node's audit log (docs/specs/audit.md). Every leaf must be valid, and belong to this node and to a boot
+//! that its identity key has certified. The leaves must lead to the root of a checkpoint that such a boot signed (RFC
+//! 9162, C2SP tlog-checkpoint). Errors name a bad entry by its index.
 
 mod export;
 mod proof;
@@ -28,45 +28,45 @@ use symbolon_wire::ids::ClusterId;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use symbolon_wire::{Code, audit};
 
-/// What is wrong with an audit log.
+/// A reason why an audit log fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Defect {
     /// An invalid leaf.
-    #[error("entry {index} does not have the form of an entry")]
+    #[error("entry {index} is malformed")]
     Form {
-        /// Its index.
+        /// The index of the leaf.
         index: u64,
     },
     /// A leaf of another node.
-    #[error("entry {index} is of node {found}")]
+    #[error("entry {index} belongs to node {found}")]
     OtherNode {
-        /// Its index.
+        /// The index of the leaf.
         index: u64,
-        /// The node that it names.
+        /// The node that the leaf names.
         found: u32,
     },
-    /// No boot statement with this counter.
-    #[error("entry {index} is of boot {found}, for which the node's identity key does not vouch")]
+    /// A leaf from a boot for which there is no boot statement.
+    #[error("entry {index} belongs to boot {found}, for which the node's identity key does not vouch")]
     UnknownBoot {
-        /// Its index.
+        /// The index of the leaf.
         index: u64,
-        /// The counter.
+        /// The boot counter in the leaf.
         found: u64,
     },
-    /// Boot counters must not go down.
-    #[error("entry {index} is of boot {found} and follows one of boot {before}")]
+    /// A leaf whose boot counter is lower than that of the previous leaf.
+    #[error("entry {index} belongs to boot {found} but follows an entry of boot {before}")]
     BootWentBack {
-        /// Its index.
+        /// The index of the leaf.
         index: u64,
-        /// The counter.
+        /// The boot counter in the leaf.
         found: u64,
-        /// The counter of the entry before.
+        /// The boot counter in the previous leaf.
         before: u64,
     },
     /// The leaf does not match the tree.
     #[error("entry {index} was changed")]
     Changed {
-        /// Its index.
+        /// The index of the leaf.
         index: u64,
     },
     /// The checkpoint does not verify.
@@ -77,27 +77,27 @@ pub enum Defect {
         "the log does not begin with the {size} entries that are anchored: at least one was changed, or it was cut"
     )]
     Anchor {
-        /// Leaves that the anchor covers.
+        /// The number of leaves that the anchor covers.
         size: u64,
     },
-    /// Fewer leaves than the checkpoint covers.
+    /// The log has fewer leaves than the checkpoint covers.
     #[error("the log ends at entry {found}; its checkpoint covers {size}")]
     CutShort {
-        /// Leaves found.
+        /// The number of leaves in the log.
         found: u64,
-        /// Leaves that the checkpoint covers.
+        /// The number of leaves that the checkpoint covers.
         size: u64,
     },
     /// The leaves lead to another root. The leaves alone do not show which of them was changed.
     #[error("the {size} entries do not lead to the root of the checkpoint: at least one was changed")]
     Root {
-        /// Leaves that the checkpoint covers.
+        /// The number of leaves that the checkpoint covers.
         size: u64,
     },
 }
 
 impl Defect {
-    /// The index of the first bad entry, if it is known.
+    /// Returns the index of the first bad entry, if it is known.
     #[must_use]
     pub fn first_bad(&self) -> Option<u64> {
         match *self {
@@ -111,7 +111,8 @@ impl Defect {
         }
     }
 
-    pub(crate) fn told(&self, node: u16) -> Error {
+    /// Converts the defect into an error that blames `node`.
+    pub(crate) fn to_error(&self, node: u16) -> Error {
         let culprit = Culprit {
             who: Who::Node(node),
             what: Misdeed::BrokenAudit,
@@ -128,20 +129,22 @@ impl Defect {
     }
 }
 
-/// A log that verified.
+/// The summary of an audit log that passed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Audited {
-    /// The node.
+    /// The node that wrote the log.
     pub node: u16,
-    /// Entries that the checkpoint covers.
+    /// The number of entries that the checkpoint covers.
     pub size: u64,
-    /// The root over them.
+    /// The Merkle root over those entries.
     pub root: Hash,
-    /// Boots that wrote them.
+    /// The number of boots that wrote the entries.
     pub boots: usize,
-    /// Entries in an archive that the node does not have now. Only their hashes are known, which lead to the root.
+    /// The number of entries in archives that the node does not currently have. Only their hashes are known, and these
+    /// lead to the root.
     pub archived: u64,
-    /// Entries that an anchor in the replicated log covers, as t nodes say; `None` offline, or if fewer nodes answer.
+    /// The number of entries that an anchor in the replicated log covers, according to t nodes. `None` offline, or if
+    /// fewer nodes answer.
     pub anchored: Option<u64>,
 }
 
@@ -150,7 +153,7 @@ pub struct Audited {
 pub struct Verifier {
     cluster: ClusterId,
     node: u16,
-    /// By boot counter.
+    /// The node's verified boots, by boot counter.
     boots: BTreeMap<u64, Boot>,
     last_boot: u64,
     archived: u64,
@@ -158,7 +161,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// For the log of `node`, from its first leaf.
+    /// Creates a verifier for the log of `node`, starting at its first leaf.
     #[must_use]
     pub fn new(cluster: ClusterId, node: u16) -> Self {
         Self {
@@ -171,7 +174,7 @@ impl Verifier {
         }
     }
 
-    /// Adds verified boots of this node. Leaves and checkpoints of other boots are refused.
+    /// Adds verified boots of this node. Leaves and checkpoints of other boots are rejected.
     pub fn vouch(&mut self, boots: &[Boot]) {
         for boot in boots {
             let counter = boot.signer.boot_counter;
@@ -179,13 +182,13 @@ impl Verifier {
         }
     }
 
-    /// Leaves taken so far.
+    /// Returns the number of leaves added so far.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.frontier.size()
     }
 
-    /// Takes the next leaf.
+    /// Checks and adds the next leaf, and returns its hash.
     ///
     /// # Errors
     /// [`Defect`], which names the leaf.
@@ -215,7 +218,7 @@ impl Verifier {
         Ok(hash)
     }
 
-    /// Takes the next leaf by its hash alone.
+    /// Adds the next leaf by its hash alone, for a leaf that is archived.
     pub fn push_hash(&mut self, hash: Hash) {
         self.archived += 1;
         self.frontier.append(hash, |_, _, _| {});
@@ -227,19 +230,19 @@ impl Verifier {
     /// [`Defect::Checkpoint`].
     pub fn checkpoint(&self, note: &[u8]) -> Result<Checkpoint, Defect> {
         let origin = audit::origin(self.cluster, self.node);
-        let mut why = BadCheckpoint::NotSigned;
+        let mut reason = BadCheckpoint::NotSigned;
         // Most likely the newest boot signed it.
         for boot in self.boots.values().rev() {
             match Checkpoint::verify(note, &origin, &boot.checkpoint_key, &AwsLc) {
                 Ok(checkpoint) => return Ok(checkpoint),
                 Err(BadCheckpoint::NotSigned) => {}
-                Err(bad) => why = bad,
+                Err(error) => reason = error,
             }
         }
-        Err(Defect::Checkpoint(why))
+        Err(Defect::Checkpoint(reason))
     }
 
-    /// Compares the leaves taken so far with a checkpoint, which must cover exactly as many.
+    /// Compares the leaves added so far with a checkpoint, which must cover exactly as many.
     ///
     /// # Errors
     /// [`Defect::CutShort`] or [`Defect::Root`].
@@ -269,52 +272,54 @@ impl Verifier {
 /// # Errors
 /// [`Code::AuditBroken`], with the first bad entry if it is known; the node's own errors.
 pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
-    walk(client, node, |_, _| Ok(())).await.map(|walked| walked.audited)
+    walk(client, node, |_, _| Ok(())).await.map(|fetched_log| fetched_log.audited)
 }
 
 /// Returns the size of a log's anchor if t nodes agree on it, and every root that the log's node has signed, by size,
 /// no matter which node shows it. The anchor may be moving, so the nodes are asked several times.
 async fn anchor(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTreeSet<Hash>>) {
-    let mut signed: BTreeMap<u64, BTreeSet<Hash>> = BTreeMap::new();
+    let mut signed_roots: BTreeMap<u64, BTreeSet<Hash>> = BTreeMap::new();
     for _ in 0..ANCHOR_ATTEMPTS {
         let anchors = prove::anchors_of(client, node).await;
-        // One node that shows a signed note is enough to bind the log to it: the log's own node cannot revoke it by
-        // silence.
+        // A signed note from any one node is enough to bind the log, so the log's own node cannot revoke the note by
+        // staying silent.
         for head in anchors.signed {
-            signed.entry(head.size).or_default().insert(head.root);
+            signed_roots.entry(head.size).or_default().insert(head.root);
         }
         match anchors.agreed {
-            Ok(Some(agreed)) => return (Some(agreed.size), signed),
+            Ok(Some(agreed)) => return (Some(agreed.size), signed_roots),
             Ok(None) => tokio::time::sleep(PROOF_PAUSE).await,
             // Too few nodes answer for an anchor; the result shows that there was none.
             Err(_) => break,
         }
     }
-    (None, signed)
+    (None, signed_roots)
 }
 
-/// The result of `walk`.
-struct WalkResult {
+/// An audit log that was fetched and verified.
+struct VerifiedLog {
     audited: Audited,
     /// The page whose checkpoint the log was verified against.
     first: AuditPage,
 }
 
+/// One entry of an audit page: a whole leaf, or only the hash of an archived leaf.
 enum Entry<'a> {
     Leaf(&'a Bytes),
     Archived(&'a Hash),
 }
 
-/// Fetches and verifies a log. `each` gets every leaf with its hash; of archived leaves, the hash alone.
+/// Fetches and verifies a log. `on_leaf` is called with every leaf and its hash, or with the hash alone for an archived
+/// leaf.
 async fn walk(
     client: &Client,
     node: u16,
-    mut each: impl FnMut(Option<&Bytes>, &Hash) -> Result<(), Error>,
-) -> Result<WalkResult, Error> {
-    let told = |defect: Defect| defect.told(node);
+    mut on_leaf: impl FnMut(Option<&Bytes>, &Hash) -> Result<(), Error>,
+) -> Result<VerifiedLog, Error> {
+    let to_error = |defect: Defect| defect.to_error(node);
     let mut verifier = Verifier::new(client.roster().cluster, node);
     // Fetch the anchor before the checkpoint, which must then cover it.
-    let (anchored, signed) = anchor(client, node).await;
+    let (anchored, signed_roots) = anchor(client, node).await;
     let fetch = |index| {
         client.audit(
             node,
@@ -326,7 +331,7 @@ async fn walk(
     };
     let first = fetch(0).await?;
     verifier.vouch(&first.boots);
-    let checkpoint = verifier.checkpoint(&first.checkpoint).map_err(told)?;
+    let checkpoint = verifier.checkpoint(&first.checkpoint).map_err(to_error)?;
     let mut page = first.clone();
     loop {
         let leaves = page.leaves.iter().map(Entry::Leaf);
@@ -336,18 +341,18 @@ async fn walk(
             }
             match entry {
                 Entry::Leaf(leaf) => {
-                    let hash = verifier.push(leaf.clone()).map_err(told)?;
-                    each(Some(leaf), &hash)?;
+                    let hash = verifier.push(leaf.clone()).map_err(to_error)?;
+                    on_leaf(Some(leaf), &hash)?;
                 }
                 Entry::Archived(hash) => {
                     verifier.push_hash(*hash);
-                    each(None, hash)?;
+                    on_leaf(None, hash)?;
                 }
             }
             let size = verifier.size();
-            let other = |root: &Hash| *root != verifier.frontier.root();
-            if signed.get(&size).is_some_and(|roots| roots.iter().any(other)) {
-                return Err(told(Defect::Anchor { size }));
+            let differs = |root: &Hash| *root != verifier.frontier.root();
+            if signed_roots.get(&size).is_some_and(|roots| roots.iter().any(differs)) {
+                return Err(to_error(Defect::Anchor { size }));
             }
         }
         if verifier.size() >= checkpoint.size() || (page.leaves.is_empty() && page.archived.is_empty()) {
@@ -356,10 +361,10 @@ async fn walk(
         page = fetch(verifier.size()).await?;
         verifier.vouch(&page.boots);
     }
-    let mut audited = verifier.finish(&checkpoint).map_err(told)?;
-    if let Some((size, _)) = signed.last_key_value().filter(|(size, _)| **size > audited.size) {
-        return Err(told(Defect::Anchor { size: *size }));
+    let mut audited = verifier.finish(&checkpoint).map_err(to_error)?;
+    if let Some((size, _)) = signed_roots.last_key_value().filter(|(size, _)| **size > audited.size) {
+        return Err(to_error(Defect::Anchor { size: *size }));
     }
     audited.anchored = anchored;
-    Ok(WalkResult { audited, first })
+    Ok(VerifiedLog { audited, first })
 }

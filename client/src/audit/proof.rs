@@ -1,6 +1,7 @@
-//! The proof of one decision, for offline use (docs/specs/audit.md, "A proof"): its leaf is in a tree that t other
-//! nodes cosigned, and that is anchored in the replicated log, as t nodes say. With a receipt it also proves that the
-//! leaf is the one that the node signed for when it answered. Only the genesis hash is trusted.
+//! Verifies the proof of one decision offline (docs/specs/audit.md, "A proof"). The proof shows that the decision's
+//! leaf is in a tree that t other nodes cosigned, and that t nodes confirm to be anchored in the replicated log. With a
+//! receipt, it also shows that this is the leaf that the node signed for when it answered. Only the genesis hash is
+//! trusted.
 
 use crate::hello::{BadBoot, Boot};
 use crate::limits::PROOFS_MAX;
@@ -20,24 +21,24 @@ use symbolon_wire::seats::Seats;
 use symbolon_wire::v1::AuditLeaf;
 use symbolon_wire::{Message, audit, v1};
 
-/// The first field of a file of proofs.
+/// The value of the `format` field in a file of proofs.
 pub const PROOF_FORMAT: &str = "symbolon/v1/audit-proof";
-/// The first field of a file of receipts.
+/// The value of the `format` field in a file of receipts.
 pub const RECEIPT_FORMAT: &str = "symbolon/v1/receipt";
 
 /// The receipts of one read: the replies that nodes signed. All bytes are lower-case hex.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReceiptFile {
-    /// [`RECEIPT_FORMAT`].
+    /// The name of the file format: [`RECEIPT_FORMAT`].
     pub format: String,
     /// Hash of the genesis roster.
     pub genesis: String,
     /// The path that was read.
     pub path: String,
-    /// Its version.
+    /// The version that was read.
     pub version: u64,
-    /// One for each node.
+    /// One signed reply for each node.
     pub receipts: Vec<SignedReply>,
 }
 
@@ -45,11 +46,11 @@ pub struct ReceiptFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignedReply {
-    /// The node.
+    /// The node that signed the reply.
     pub node: u16,
-    /// The decision's index in its audit log.
+    /// The decision's index in the node's audit log.
     pub entry: u64,
-    /// The hash of its leaf there.
+    /// The hash of the decision's leaf in that log.
     pub leaf_hash: String,
     /// The encoded [`v1::ReadReply`], without its body.
     pub reply: String,
@@ -57,12 +58,12 @@ pub struct SignedReply {
     pub request_hash: String,
     /// The client key that the reply was for.
     pub client_key: String,
-    /// The encoded statement of the boot that signed it.
+    /// The encoded statement of the boot that signed the reply.
     pub boot: String,
 }
 
 impl SignedReply {
-    /// Converts the receipt of a read; `None` from a node that gives no receipts.
+    /// Converts the receipt of a read. Returns `None` if the node gives no receipts.
     #[must_use]
     pub fn of(receipt: &Receipt) -> Option<Self> {
         Some(Self {
@@ -76,7 +77,7 @@ impl SignedReply {
         })
     }
 
-    /// Index and hash of the leaf that the node signed for.
+    /// Verifies the reply, and returns the index and hash of the audit leaf that the node signed for.
     ///
     /// # Errors
     /// [`BadProof::Receipt`] if the node did not sign it.
@@ -84,34 +85,34 @@ impl SignedReply {
         self.signed_under(&Rosters::since(roster.clone()))
     }
 
-    /// The same, under whichever of these rosters the node signed.
+    /// Does the same as [`Self::signed_for`], under whichever of these rosters the node signed.
     pub(crate) fn signed_under(&self, rosters: &Rosters) -> Result<(u64, Hash), BadProof> {
-        let boot = boot(&self.boot, rosters)?;
-        let decoded = v1::ReadReply::decode(bytes("receipt.reply", &self.reply)?)
+        let boot = verify_boot(&self.boot, rosters)?;
+        let decoded = v1::ReadReply::decode(decode_hex("receipt.reply", &self.reply)?)
             .map_err(|_| BadProof::Field { field: "receipt.reply" })?;
         let signer = boot.signer;
         if signer.node != self.node
             || decoded.node != u32::from(self.node)
             || decoded.boot_counter != signer.boot_counter
         {
-            return Err(BadProof::Receipt("it is of another node or boot"));
+            return Err(BadProof::Receipt("it belongs to another node or boot"));
         }
-        let client_key = hash("receipt.client_key", &self.client_key)?;
-        let request_hash = hash("receipt.request_hash", &self.request_hash)?;
-        reply::recheck(&boot, &decoded, &client_key, &request_hash).ok_or(BadProof::Receipt("the node did not sign it"))
+        let client_key = decode_hash("receipt.client_key", &self.client_key)?;
+        let request_hash = decode_hash("receipt.request_hash", &self.request_hash)?;
+        reply::verify_saved_reply(&boot, &decoded, &client_key, &request_hash).ok_or(BadProof::Receipt("the node did not sign it"))
     }
 }
 
-/// Proofs, with the roster to verify them.
+/// A file of audit proofs, with the roster that is needed to verify them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProofFile {
-    /// [`PROOF_FORMAT`].
+    /// The name of the file format: [`PROOF_FORMAT`].
     pub format: String,
-    /// The encoded genesis roster; if nodes have changed, all rosters ([`crate::Client::rosters`]). It is accepted only if genesis has the
-    /// hash that the verifier knows.
+    /// The encoded genesis roster, or all rosters ([`crate::Client::rosters`]) if the nodes have changed. It is
+    /// accepted only if the genesis roster has the hash that the verifier knows.
     pub roster: String,
-    /// One for each decision.
+    /// One proof for each decision.
     pub proofs: Vec<Proof>,
 }
 
@@ -119,11 +120,11 @@ pub struct ProofFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proof {
-    /// The node whose log it is.
+    /// The node whose audit log holds the decision.
     pub node: u16,
     /// Index of the leaf.
     pub entry: u64,
-    /// The leaf.
+    /// The encoded audit leaf, in hex.
     pub leaf: String,
     /// The checkpoint with t cosignatures, a signed note.
     pub cosigned: String,
@@ -140,15 +141,15 @@ pub struct Proof {
     pub receipt: Option<SignedReply>,
 }
 
-/// An anchor, and the nodes that confirm it.
+/// An anchor, with the statements of the nodes that confirm it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Anchored {
-    /// The signed note.
+    /// The anchored checkpoint, as a signed note.
     pub checkpoint: String,
-    /// Its index in the replicated log.
+    /// The anchor's index in the replicated log.
     pub log_index: u64,
-    /// One from each of t nodes.
+    /// One statement from each of t nodes.
     pub statements: Vec<Statement>,
 }
 
@@ -156,22 +157,22 @@ pub struct Anchored {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Statement {
-    /// The node.
+    /// The node that made the statement.
     pub node: u16,
-    /// Its boot.
+    /// The counter of the boot that made the statement.
     pub boot: u64,
-    /// Made with the signing key of that boot.
+    /// The signature, made with the signing key of that boot.
     pub signature: String,
 }
 
 /// A verified proof.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proven {
-    /// The node whose log it is.
+    /// The node whose audit log holds the decision.
     pub node: u16,
     /// Index of the leaf.
     pub entry: u64,
-    /// The leaf.
+    /// The decoded audit leaf.
     pub leaf: AuditLeaf,
     /// Size of the cosigned tree, and the nodes that cosigned it.
     pub cosigned: (u64, Vec<u16>),
@@ -183,25 +184,25 @@ pub struct Proven {
     pub receipted: bool,
 }
 
-/// Why a proof is refused.
+/// The reason why a proof is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadProof {
-    /// Another format.
-    #[error("the file is of the format '{found}'; this build reads '{PROOF_FORMAT}'")]
+    /// The file has an unknown format.
+    #[error("the file has the format '{found}'; this build reads '{PROOF_FORMAT}'")]
     Format {
-        /// What it says.
+        /// The format that the file names.
         found: String,
     },
-    /// No proof, or too many.
+    /// The file has no proofs, or too many.
     #[error("the file holds {found} proofs; 1 to {PROOFS_MAX} are possible")]
     Count {
-        /// How many.
+        /// The number of proofs in the file.
         found: usize,
     },
-    /// A field of the wrong form.
+    /// A field is malformed.
     #[error("'{field}' does not have its form")]
     Field {
-        /// Which.
+        /// The name of the field.
         field: &'static str,
     },
     /// The roster does not verify against the known hash.
@@ -214,60 +215,60 @@ pub enum BadProof {
     #[error("a boot statement is refused: {0}")]
     Boot(BadBoot),
     /// The leaf is invalid, of another node, or of a boot without a valid statement.
-    #[error("the entry is none of node {node}'s: {why}")]
+    #[error("the entry does not belong to node {node}: {why}")]
     Leaf {
-        /// The node whose it should be.
+        /// The node to which the leaf should belong.
         node: u16,
-        /// What is wrong.
+        /// A description of the defect.
         why: &'static str,
     },
     /// A checkpoint that the log's node did not sign.
     #[error("the {which} checkpoint does not verify: {why}")]
     Checkpoint {
-        /// "cosigned" or "anchored".
+        /// The kind of checkpoint: "cosigned" or "anchored".
         which: &'static str,
-        /// What is wrong.
+        /// The reason why the checkpoint does not verify.
         why: BadCheckpoint,
     },
     /// Too few cosigners.
     #[error("{found} other nodes cosigned the checkpoint; {needed} are needed")]
     Cosigners {
-        /// How many did.
+        /// The number of other nodes that cosigned.
         found: usize,
-        /// t.
+        /// The number that is required: the threshold t.
         needed: u16,
     },
     /// Too few nodes say that the checkpoint is anchored.
     #[error("{found} nodes say that the checkpoint is anchored; {needed} are needed")]
     Anchor {
-        /// How many do.
+        /// The number of nodes that confirm the anchor.
         found: usize,
-        /// t.
+        /// The number that is required: the threshold t.
         needed: u16,
     },
     /// The leaf is not in the tree.
     #[error("the entry is not in the tree: {0}")]
     Inclusion(merkle::BadProof),
-    /// The two trees are not of one log.
+    /// The cosigned tree and the anchored tree do not belong to the same log.
     #[error("the cosigned and the anchored tree are not of one log: {0}")]
     Consistency(merkle::BadProof),
     /// The node did not sign the reply, or signed it for another decision.
-    #[error("the receipt is not of this decision: {0}")]
+    #[error("the receipt does not belong to this decision: {0}")]
     Receipt(&'static str),
 }
 
-fn bytes(field: &'static str, text: &str) -> Result<Bytes, BadProof> {
+fn decode_hex(field: &'static str, text: &str) -> Result<Bytes, BadProof> {
     hex::decode(text)
         .map(Bytes::from)
         .map_err(|_| BadProof::Field { field })
 }
 
-fn hash(field: &'static str, text: &str) -> Result<Hash, BadProof> {
-    Hash::try_from(bytes(field, text)?.as_ref()).map_err(|_| BadProof::Field { field })
+fn decode_hash(field: &'static str, text: &str) -> Result<Hash, BadProof> {
+    Hash::try_from(decode_hex(field, text)?.as_ref()).map_err(|_| BadProof::Field { field })
 }
 
-fn hashes(field: &'static str, texts: &[String]) -> Result<Vec<Hash>, BadProof> {
-    texts.iter().map(|text| hash(field, text)).collect()
+fn decode_hashes(field: &'static str, texts: &[String]) -> Result<Vec<Hash>, BadProof> {
+    texts.iter().map(|text| decode_hash(field, text)).collect()
 }
 
 /// Verifies a file of proofs; only the hash of the genesis roster is trusted.
@@ -277,7 +278,7 @@ fn hashes(field: &'static str, texts: &[String]) -> Result<Vec<Hash>, BadProof> 
 pub fn verify_proofs(file: &ProofFile, genesis: &Hash) -> Result<Vec<Proven>, BadProof> {
     if file.format != PROOF_FORMAT {
         return Err(BadProof::Format {
-            found: crate::error::words(&file.format),
+            found: crate::error::sanitize(&file.format),
         });
     }
     if file.proofs.is_empty() || file.proofs.len() > PROOFS_MAX {
@@ -285,8 +286,8 @@ pub fn verify_proofs(file: &ProofFile, genesis: &Hash) -> Result<Vec<Proven>, Ba
             found: file.proofs.len(),
         });
     }
-    let rosters = Rosters::known(bytes("roster", &file.roster)?, genesis, &AwsLc).map_err(|bad| match bad {
-        BadStep::Roster(bad) => BadProof::Roster(bad),
+    let rosters = Rosters::known(decode_hex("roster", &file.roster)?, genesis, &AwsLc).map_err(|error| match error {
+        BadStep::Roster(error) => BadProof::Roster(error),
         _ => BadProof::Field { field: "roster" },
     })?;
     file.proofs.iter().map(|proof| verify_under(proof, &rosters)).collect()
@@ -300,24 +301,24 @@ pub fn verify_proof(proof: &Proof, roster: &Roster) -> Result<Proven, BadProof> 
     verify_under(proof, &Rosters::since(roster.clone()))
 }
 
-/// The same, under whichever of these rosters nodes signed.
+/// Does the same as [`verify_proof`], under whichever of these rosters the nodes signed.
 pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, BadProof> {
     let (node, roster) = (proof.node, rosters.newest());
     if rosters.all().all(|roster| roster.node(node).is_none()) {
         return Err(BadProof::NoNode(node));
     }
     let seats = Seats::of(rosters);
-    // A node and the one that took its place count once.
-    let seated = |nodes: &BTreeSet<u16>| nodes.iter().map(|node| seats.seat(*node)).collect::<BTreeSet<_>>();
+    // A node and its replacement count as one.
+    let seats_of = |nodes: &BTreeSet<u16>| nodes.iter().map(|node| seats.seat(*node)).collect::<BTreeSet<_>>();
     let boots = boots(proof, rosters)?;
-    let leaf_bytes = bytes("leaf", &proof.leaf)?;
+    let leaf_bytes = decode_hex("leaf", &proof.leaf)?;
     let hash_of_leaf = leaf_hash(&leaf_bytes);
     let leaf = leaf(leaf_bytes, node, &boots)?;
 
     let cosigned_note = proof.cosigned.as_bytes();
     let cosigned = checkpoint("cosigned", cosigned_note, roster, node, &boots)?;
     let cosigners = cosigners(cosigned_note, roster, node, &boots);
-    let mut found = seated(&cosigners);
+    let mut found = seats_of(&cosigners);
     found.remove(&seats.seat(node));
     if found.len() < usize::from(roster.threshold) {
         return Err(BadProof::Cosigners {
@@ -327,7 +328,7 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
     }
     let anchored = checkpoint("anchored", proof.anchored.checkpoint.as_bytes(), roster, node, &boots)?;
     let anchored_by = anchored_by(&proof.anchored, &anchored, roster, node, &boots)?;
-    let found = seated(&anchored_by).len();
+    let found = seats_of(&anchored_by).len();
     if found < usize::from(roster.threshold) {
         return Err(BadProof::Anchor {
             found,
@@ -339,10 +340,10 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
         true => (&cosigned, &anchored),
         false => (&anchored, &cosigned),
     };
-    let inclusion = hashes("inclusion", &proof.inclusion)?;
+    let inclusion = decode_hashes("inclusion", &proof.inclusion)?;
     verify_inclusion(&hash_of_leaf, proof.entry, smaller.size(), &inclusion, smaller.root())
         .map_err(BadProof::Inclusion)?;
-    let consistency = hashes("consistency", &proof.consistency)?;
+    let consistency = decode_hashes("consistency", &proof.consistency)?;
     verify_consistency(
         smaller.size(),
         larger.size(),
@@ -352,7 +353,7 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
     )
     .map_err(BadProof::Consistency)?;
     if let Some(receipt) = &proof.receipt {
-        receipt_holds(receipt, proof, &hash_of_leaf, rosters)?;
+        check_receipt(receipt, proof, &hash_of_leaf, rosters)?;
     }
     Ok(Proven {
         node,
@@ -365,31 +366,33 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
     })
 }
 
-/// The boots that an identity key of a roster vouches for.
+/// Decodes the proof's boot statements, and verifies each against the node's identity key in a roster.
 fn boots(proof: &Proof, rosters: &Rosters) -> Result<Vec<Boot>, BadProof> {
-    proof.boots.iter().map(|text| boot(text, rosters)).collect()
+    proof.boots.iter().map(|text| verify_boot(text, rosters)).collect()
 }
 
-fn boot(text: &str, rosters: &Rosters) -> Result<Boot, BadProof> {
-    let statement = v1::BootKeys::decode(bytes("boots", text)?).map_err(|_| BadProof::Field { field: "boots" })?;
+fn verify_boot(text: &str, rosters: &Rosters) -> Result<Boot, BadProof> {
+    let statement = v1::BootKeys::decode(decode_hex("boots", text)?).map_err(|_| BadProof::Field { field: "boots" })?;
     let node = u16::try_from(statement.node).map_err(|_| BadProof::Field { field: "boots" })?;
     Boot::verify_under(rosters, node, &statement).map_err(BadProof::Boot)
 }
 
+/// Decodes a leaf, and checks that it belongs to `node` and to one of `boots`.
 fn leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, BadProof> {
-    let wrong = |why| BadProof::Leaf { node, why };
-    let leaf = audit::decode(encoded).map_err(|_| wrong("it does not have the form of an entry"))?;
+    let invalid = |why| BadProof::Leaf { node, why };
+    let leaf = audit::decode(encoded).map_err(|_| invalid("it is malformed"))?;
     if leaf.node != u32::from(node) {
-        return Err(wrong("it says that it is of another node"));
+        return Err(invalid("it names another node"));
     }
-    let vouched = boots
+    let is_from_known_boot = boots
         .iter()
         .any(|boot| boot.signer.node == node && boot.signer.boot_counter == leaf.boot_counter);
-    vouched
+    is_from_known_boot
         .then_some(leaf)
-        .ok_or_else(|| wrong("nobody vouches for its boot"))
+        .ok_or_else(|| invalid("nobody vouches for its boot"))
 }
 
+/// Verifies that a boot of `node` signed the checkpoint in `note`.
 fn checkpoint(
     which: &'static str,
     note: &[u8],
@@ -403,21 +406,22 @@ fn checkpoint(
         match Checkpoint::verify(note, &origin, &boot.checkpoint_key, &AwsLc) {
             Ok(checkpoint) => return Ok(checkpoint),
             Err(BadCheckpoint::NotSigned) => {}
-            Err(bad) => why = bad,
+            Err(error) => why = error,
         }
     }
     Err(BadProof::Checkpoint { which, why })
 }
 
-/// The nodes other than the log's own whose cosignature is valid.
+/// Returns the nodes, other than the log's own, whose cosignature is valid.
 fn cosigners(note: &[u8], roster: &Roster, log: u16, boots: &[Boot]) -> BTreeSet<u16> {
-    let signed = |boot: &&Boot| {
+    let has_cosigned = |boot: &&Boot| {
         let name = audit::witness(roster.cluster, boot.signer.node);
         boot.signer.node != log && verify_cosignature(note, &name, &boot.checkpoint_key, &AwsLc).is_ok()
     };
-    boots.iter().filter(signed).map(|boot| boot.signer.node).collect()
+    boots.iter().filter(has_cosigned).map(|boot| boot.signer.node).collect()
 }
 
+/// Returns the nodes whose statements about the anchor have a valid signature.
 fn anchored_by(
     anchored: &Anchored,
     checkpoint: &Checkpoint,
@@ -426,14 +430,14 @@ fn anchored_by(
     boots: &[Boot],
 ) -> Result<BTreeSet<u16>, BadProof> {
     let field = "anchored.statements";
-    let mut by = BTreeSet::new();
+    let mut nodes = BTreeSet::new();
     if anchored.statements.len() > roster.nodes.len() {
         return Err(BadProof::Field { field });
     }
     for statement in &anchored.statements {
-        let signature = bytes(field, &statement.signature)?;
+        let signature = decode_hex(field, &statement.signature)?;
         let signature = signature.as_ref().try_into().map_err(|_| BadProof::Field { field })?;
-        let holds = boots
+        let is_valid = boots
             .iter()
             .filter(|boot| boot.signer.node == statement.node && boot.signer.boot_counter == statement.boot)
             .any(|boot| {
@@ -441,19 +445,20 @@ fn anchored_by(
                 let signed = boot.signer.anchored(log, size, root, anchored.log_index);
                 AwsLc.p256(&boot.signing_key, &signed, &signature).is_ok()
             });
-        if holds {
-            by.insert(statement.node);
+        if is_valid {
+            nodes.insert(statement.node);
         }
     }
-    Ok(by)
+    Ok(nodes)
 }
 
-fn receipt_holds(receipt: &SignedReply, proof: &Proof, leaf: &Hash, rosters: &Rosters) -> Result<(), BadProof> {
-    let (entry, signed) = receipt.signed_under(rosters)?;
+/// Checks that the node signed the receipt for exactly the entry and leaf of the proof.
+fn check_receipt(receipt: &SignedReply, proof: &Proof, leaf: &Hash, rosters: &Rosters) -> Result<(), BadProof> {
+    let (entry, signed_leaf) = receipt.signed_under(rosters)?;
     if receipt.node != proof.node || entry != proof.entry {
         return Err(BadProof::Receipt("the node signed for another entry"));
     }
-    if signed != *leaf {
+    if signed_leaf != *leaf {
         return Err(BadProof::Receipt("the node signed for another leaf"));
     }
     Ok(())

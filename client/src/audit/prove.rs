@@ -25,9 +25,9 @@ use tokio::time::Instant;
 pub enum Wanted {
     /// An entry of a node's log, as errors and `audit tail` name it.
     Entry {
-        /// The node.
+        /// The node that wrote the audit log.
         node: u16,
-        /// The index.
+        /// The index of the entry in that log.
         entry: u64,
     },
     /// The entry that a node signed for.
@@ -58,7 +58,7 @@ pub async fn prove(client: &Client, wanted: &Wanted, within: Duration) -> Result
     if client.roster().node(node).is_none() {
         return Err(Error::new(Code::Usage, format!("the roster has no node {node}")));
     }
-    let demand = Demand {
+    let demand = ProofDemand {
         client,
         node,
         entry,
@@ -67,34 +67,35 @@ pub async fn prove(client: &Client, wanted: &Wanted, within: Duration) -> Result
     demand.run(within).await
 }
 
-struct Demand<'a> {
+/// A request for the proof of one entry in a node's audit log.
+struct ProofDemand<'a> {
     client: &'a Client,
     node: u16,
     entry: u64,
     receipt: Option<&'a SignedReply>,
 }
 
-impl Demand<'_> {
+impl ProofDemand<'_> {
     async fn run(&self, within: Duration) -> Result<(Proof, Proven), Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let anchor = anchor_of(self.client, self.node).await?;
-            // With 0 the node would show only the entry, and not hurry to anchor it.
-            let asked = self.ask(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size)).await;
-            let reply = asked.map_err(|refused| self.denied(refused))?;
+            // With 0, the node would only return the entry, and would not hurry to anchor it.
+            let response = self.request_proof(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size)).await;
+            let reply = response.map_err(|error| self.explain_denial(error))?;
             if let Ok(hash) = Hash::try_from(reply.archived.as_ref()) {
-                return Err(self.archived(&hash));
+                return Err(self.archived_entry_error(&hash));
             }
-            let durable_by = begun + DURABLE_WITHIN;
-            let again = format!("symbolon audit prove {}:{}   (again, in 10 s)", self.node, self.entry);
+            let durable_by = started + DURABLE_WITHIN;
+            let retry_advice = format!("symbolon audit prove {}:{}   (again, in 10 s)", self.node, self.entry);
             let (missing, next) = match &anchor {
                 _ if reply.leaf.is_empty() && Instant::now() >= durable_by => {
-                    return Err(self.absent(&reply, anchor.as_ref()));
+                    return Err(self.missing_entry_error(&reply, anchor.as_ref()));
                 }
-                Some(anchor) if anchor.size > reply.size => return Err(self.absent(&reply, Some(anchor))),
-                _ if reply.leaf.is_empty() => ("the record is not on the node's disk yet".to_owned(), again),
+                Some(anchor) if anchor.size > reply.size => return Err(self.missing_entry_error(&reply, Some(anchor))),
+                _ if reply.leaf.is_empty() => ("the record is not on the node's disk yet".to_owned(), retry_advice),
                 Some(anchor) if anchor.size > self.entry && !reply.cosigned.is_empty() => {
-                    return self.verified(anchor, reply);
+                    return self.assemble_and_verify(anchor, reply);
                 }
                 Some(anchor) if anchor.size > self.entry => {
                     let missing = format!(
@@ -108,10 +109,10 @@ impl Demand<'_> {
                 }
                 _ => (
                     "the replicated log holds no anchor over this entry yet".to_owned(),
-                    again,
+                    retry_advice,
                 ),
             };
-            if begun.elapsed() + PROOF_PAUSE >= within {
+            if started.elapsed() + PROOF_PAUSE >= within {
                 let message = format!("entry {} of node {} cannot be proven yet", self.entry, self.node);
                 return Err(Error::new(Code::Timeout, message).because(missing).next(next));
             }
@@ -119,14 +120,14 @@ impl Demand<'_> {
         }
     }
 
-    /// The error when the node has only the hash of an archived entry. The entry must match that hash once it is
-    /// restored.
-    fn archived(&self, hash: &Hash) -> Error {
-        let signed = self.receipt.map(|receipt| self.signed(receipt));
+    /// Returns the error for an archived entry of which the node has only the hash. The entry must match that hash once
+    /// it is restored.
+    fn archived_entry_error(&self, hash: &Hash) -> Error {
+        let signed = self.receipt.map(|receipt| self.verify_receipt(receipt));
         match signed {
-            Some(Err(unbelievable)) => return unbelievable,
+            Some(Err(error)) => return error,
             Some(Ok((entry, signed))) if entry != self.entry || signed != *hash => {
-                return self.at_fault(format!(
+                return self.blame_node(format!(
                     "it signed that this read is its entry {entry} with the hash {}; its log has {} there",
                     hex::encode(signed),
                     hex::encode(hash)
@@ -140,10 +141,10 @@ impl Demand<'_> {
         );
         Error::new(Code::NotFound, message)
             .because(format!("its log holds the hash {} in its place", hex::encode(hash)))
-            .next("have the file that holds it put back into the node's archive folder, then ask again")
+            .next("have an operator restore the file that holds it to the node's archive directory, then try again")
     }
 
-    async fn ask(&self, anchored: u64) -> Result<v1::ProofReply, Error> {
+    async fn request_proof(&self, anchored: u64) -> Result<v1::ProofReply, Error> {
         let request = v1::ProofRequest {
             index: self.entry,
             anchored,
@@ -151,7 +152,8 @@ impl Demand<'_> {
         self.client.inner().ask_node(self.node, Kind::Proof(request)).await
     }
 
-    fn verified(&self, anchor: &ConfirmedAnchor, reply: v1::ProofReply) -> Result<(Proof, Proven), Error> {
+    /// Assembles the proof from the node's reply and the anchor, and verifies it.
+    fn assemble_and_verify(&self, anchor: &ConfirmedAnchor, reply: v1::ProofReply) -> Result<(Proof, Proven), Error> {
         let mut boots: Vec<String> = Vec::new();
         for statement in reply.boots.iter().chain(&anchor.boots) {
             let encoded = hex::encode(statement.encode_to_vec());
@@ -159,7 +161,7 @@ impl Demand<'_> {
                 boots.push(encoded);
             }
         }
-        self.same_leaf(&reply)?;
+        self.check_leaf_matches_receipt(&reply)?;
         let proof = Proof {
             node: self.node,
             entry: self.entry,
@@ -177,69 +179,70 @@ impl Demand<'_> {
         };
         match verify_under(&proof, &self.client.inner().net.rosters) {
             Ok(proven) => Ok((proof, proven)),
-            Err(bad) => Err(self.at_fault(format!("what it sent does not prove the entry: {bad}"))),
+            Err(error) => Err(self.blame_node(format!("what it sent does not prove the entry: {error}"))),
         }
     }
 
-    /// A client may have the proof of any decision on its own requests. If a node signed that an entry is about this
+    /// Blames the node if it denies a client the proof of the client's own read, and returns other errors unchanged. A
+    /// client may have the proof of any decision on its own requests. So if a node signed that an entry is about this
     /// client, and now denies it, it has replaced the entry.
-    fn denied(&self, refused: Error) -> Error {
-        let own = |receipt: &&SignedReply| {
-            receipt.client_key == hex::encode(self.client.identity().fingerprint()) && self.signed(receipt).is_ok()
+    fn explain_denial(&self, error: Error) -> Error {
+        let is_own_receipt = |receipt: &&SignedReply| {
+            receipt.client_key == hex::encode(self.client.identity().fingerprint()) && self.verify_receipt(receipt).is_ok()
         };
-        match self.receipt.filter(own) {
-            Some(receipt) if refused.code == Code::Denied => self.at_fault(format!(
+        match self.receipt.filter(is_own_receipt) {
+            Some(receipt) if error.code == Code::Denied => self.blame_node(format!(
                 "it signed that entry {} is about a read of {}, and says now that it is not",
                 receipt.entry,
                 self.client.identity().name()
             )),
-            _ => refused,
+            _ => error,
         }
     }
 
     /// Checks that the leaf is the one that the node signed for. The signature is checked first, so that no node is
     /// blamed for a forged receipt.
-    fn same_leaf(&self, reply: &v1::ProofReply) -> Result<(), Error> {
+    fn check_leaf_matches_receipt(&self, reply: &v1::ProofReply) -> Result<(), Error> {
         let Some(receipt) = self.receipt else { return Ok(()) };
-        let (entry, signed) = self.signed(receipt)?;
+        let (entry, signed) = self.verify_receipt(receipt)?;
         if entry == self.entry && signed == leaf_hash(&reply.leaf) {
             return Ok(());
         }
-        Err(self.at_fault(format!(
+        Err(self.blame_node(format!(
             "it signed that this read is its entry {entry} with the hash {}; its log has {} there",
             hex::encode(signed),
             hex::encode(leaf_hash(&reply.leaf))
         )))
     }
 
-    fn signed(&self, receipt: &SignedReply) -> Result<(u64, Hash), Error> {
-        receipt.signed_under(&self.client.inner().net.rosters).map_err(|bad| {
+    fn verify_receipt(&self, receipt: &SignedReply) -> Result<(u64, Hash), Error> {
+        receipt.signed_under(&self.client.inner().net.rosters).map_err(|error| {
             Error::new(Code::AuditBroken, "the receipt cannot be believed")
-                .because(bad.to_string())
+                .because(error.to_string())
                 .next("use the file as symbolon get --receipt wrote it")
         })
     }
 
-    /// The error when the log has no such entry. This is the caller's mistake, unless the node signed for the entry or
-    /// an anchor covers it.
-    fn absent(&self, reply: &v1::ProofReply, anchor: Option<&ConfirmedAnchor>) -> Error {
+    /// Returns the error for an entry that the log does not have. This is the caller's mistake, unless the node signed
+    /// for the entry or an anchor covers it.
+    fn missing_entry_error(&self, reply: &v1::ProofReply, anchor: Option<&ConfirmedAnchor>) -> Error {
         let size = reply.size;
         if let Some(anchor) = anchor.filter(|anchor| anchor.size > size.min(self.entry)) {
-            return self.at_fault(format!("its log has {size} entries; {} are anchored", anchor.size));
+            return self.blame_node(format!("its log has {size} entries; {} are anchored", anchor.size));
         }
         if let Some(receipt) = self.receipt {
-            return match self.signed(receipt) {
-                Ok((entry, _)) => self.at_fault(format!(
+            return match self.verify_receipt(receipt) {
+                Ok((entry, _)) => self.blame_node(format!(
                     "it signed that this read is its entry {entry}; its log ends at {size}"
                 )),
-                Err(unbelievable) => unbelievable,
+                Err(error) => error,
             };
         }
         let message = format!("node {} has no entry {}; its log has {size}", self.node, self.entry);
         Error::new(Code::NotFound, message).next(format!("symbolon audit tail --node {}", self.node))
     }
 
-    fn at_fault(&self, why: String) -> Error {
+    fn blame_node(&self, reason: String) -> Error {
         let evidence = self.receipt.and_then(|receipt| {
             let hash = |text: &str| Hash::try_from(hex::decode(text).ok()?).ok();
             Some(Evidence {
@@ -259,7 +262,7 @@ impl Demand<'_> {
             self.node, self.entry
         );
         Error::new(Code::AuditBroken, message)
-            .because(why)
+            .because(reason)
             .culprit(culprit)
             .next(format!(
                 "symbolon audit export --node {} --to FOLDER, and show both",
@@ -268,20 +271,20 @@ impl Demand<'_> {
     }
 }
 
-/// The newest anchor of the log that t nodes confirm; `None` if there is none yet.
+/// Returns the newest anchor of the log that t nodes confirm, or `None` if there is none yet.
 pub(super) async fn anchor_of(client: &Client, log: u16) -> Result<Option<ConfirmedAnchor>, Error> {
     anchors_of(client, log).await.agreed
 }
 
 /// The anchors that nodes show for a log.
 pub(super) struct Anchors {
-    /// As [`anchor_of`].
+    /// The newest anchor that t nodes confirm, as [`anchor_of`] returns it.
     pub(super) agreed: Result<Option<ConfirmedAnchor>, Error>,
     /// Sizes and roots of notes that the log's own node signed. They bind it, no matter which node shows them.
     pub(super) signed: Vec<TreeHead>,
 }
 
-/// As [`anchor_of`], with every anchor that any node showed.
+/// Asks all nodes for the log's anchor. Returns the result of [`anchor_of`], and every anchor that any node showed.
 pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
     let request = v1::AnchorRequest {
         node: log.into(),
@@ -307,11 +310,11 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
             continue;
         };
         // Skip it, so that one lying node cannot spoil the statements of honest ones.
-        if !vouched(&client.inner().net.rosters, log, node, &reply, &checkpoint) {
+        if !is_anchor_reply_signed(&client.inner().net.rosters, log, node, &reply, &checkpoint) {
             continue;
         }
         let key = (checkpoint.size(), reply.log_index, *checkpoint.root());
-        let said = agreed.entry(key).or_insert_with(|| ConfirmedAnchor {
+        let anchor = agreed.entry(key).or_insert_with(|| ConfirmedAnchor {
             note: reply.checkpoint.clone(),
             size: checkpoint.size(),
             root: *checkpoint.root(),
@@ -319,12 +322,12 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
             statements: Vec::new(),
             boots: Vec::new(),
         });
-        said.statements.push(Statement {
+        anchor.statements.push(Statement {
             node,
             boot: reply.boot_counter,
             signature: hex::encode(&reply.signature),
         });
-        said.boots.extend(reply.boots);
+        anchor.boots.extend(reply.boots);
     }
     let head = |agreed: &ConfirmedAnchor| TreeHead {
         size: agreed.size,
@@ -340,24 +343,24 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
     Anchors { agreed, signed }
 }
 
-/// Whether the node signed its statement about the anchor, and the log's own node signed the note.
-fn vouched(rosters: &Rosters, log: u16, node: u16, reply: &v1::AnchorReply, checkpoint: &Checkpoint) -> bool {
-    let verified = |statement: &v1::BootKeys| {
-        let of = u16::try_from(statement.node).ok()?;
-        Boot::verify_under(rosters, of, statement).ok()
+/// Returns whether the node signed its statement about the anchor, and the log's own node signed the note.
+fn is_anchor_reply_signed(rosters: &Rosters, log: u16, node: u16, reply: &v1::AnchorReply, checkpoint: &Checkpoint) -> bool {
+    let verify_boot = |statement: &v1::BootKeys| {
+        let boot_node = u16::try_from(statement.node).ok()?;
+        Boot::verify_under(rosters, boot_node, statement).ok()
     };
-    let boots: Option<Vec<Boot>> = reply.boots.iter().map(verified).collect();
+    let boots: Option<Vec<Boot>> = reply.boots.iter().map(verify_boot).collect();
     let (Some(boots), Ok(signature)) = (boots, reply.signature.as_ref().try_into()) else {
         return false;
     };
     let own = |boot: &&Boot| boot.signer.node == node && boot.signer.boot_counter == reply.boot_counter;
-    let said = boots.iter().find(own).is_some_and(|own| {
+    let is_statement_signed = boots.iter().find(own).is_some_and(|own| {
         let (size, root) = (checkpoint.size(), checkpoint.root());
         let signed = own.signer.anchored(log, size, root, reply.log_index);
         AwsLc.p256(&own.signing_key, &signed, &signature).is_ok()
     });
     let origin = audit::origin(rosters.newest().cluster, log);
-    let logs = boots.iter().filter(|boot| boot.signer.node == log);
+    let log_node_boots = boots.iter().filter(|boot| boot.signer.node == log);
     let signed = |boot: &Boot| Checkpoint::verify(&reply.checkpoint, &origin, &boot.checkpoint_key, &AwsLc).is_ok();
-    said && logs.into_iter().any(signed)
+    is_statement_signed && log_node_boots.into_iter().any(signed)
 }

@@ -1,8 +1,8 @@
-//! Gives a caller what a read must never leave behind, the data key and the fragments, to search for them on disks, in
-//! logs and in core dumps. Only with the feature `evidence`, which no release has.
+//! Exposes the data key and the fragments, which a read must never leave behind, so that a caller can search for them
+//! on disks, in logs and in core dumps. It exists only with the feature `evidence`, which no release has.
 
 use super::rounds::ask;
-use super::{Opened, Reading};
+use super::{Opened, ReadOperation};
 use crate::client::Client;
 use crate::error::Error;
 use crate::node::Failure;
@@ -19,7 +19,7 @@ pub struct KeyMaterial {
 }
 
 impl Client {
-    /// As [`Client::get`], and then fetches the fragments of all n nodes, each in a release of its own.
+    /// Reads a value like [`Client::get`], and then fetches the fragments of all n nodes, each in a release of its own.
     ///
     /// # Errors
     /// As [`Client::get`]; the error of the first node that does not answer.
@@ -29,7 +29,7 @@ impl Client {
         version: Option<u64>,
         purpose: &str,
     ) -> Result<(Opened, KeyMaterial), Error> {
-        let mut reading = Reading::new(self.inner(), path, version, purpose)?;
+        let mut reading = ReadOperation::new(self.inner(), path, version, purpose)?;
         let opened = reading.run().await?;
         let missing = || Error::new(Code::Internal, "a value was opened without a key");
         let data_key = reading.data_key.take().ok_or_else(missing)?;

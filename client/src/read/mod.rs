@@ -1,4 +1,5 @@
-//! Reading (docs/specs/release.md): ask t nodes, compare what they signed, combine, check, open.
+//! Reads a secret (docs/specs/release.md): asks t nodes, compares what they signed, combines and checks the fragments,
+//! and decrypts the value.
 //!
 //! 1. Only replies with equal record hash and epoch are combined, t of them.
 //! 2. Contexts and digests are recomputed from the body before it is used; a node that sent a wrong body is named.
@@ -38,22 +39,22 @@ use symbolon_wire::path::Path;
 use symbolon_wire::{Code, v1};
 use tokio::time::Instant;
 
-/// A value, opened and checked.
+/// A secret's value, decrypted and verified, with the details of its version.
 #[derive(Debug)]
 pub struct Opened {
-    /// The value.
+    /// The plaintext value.
     pub value: SecretBytes,
-    /// Its content type, as the author stated it.
+    /// The content type, as the author stated it.
     pub content_type: String,
-    /// Its version.
+    /// The version that was read.
     pub version: u64,
-    /// The secret.
+    /// The id of the secret.
     pub secret: SecretId,
     /// The author of this version.
     pub author: PrincipalId,
     /// Log index of the version.
     pub record_index: u64,
-    /// Every node that vouched for it had applied the log at least up to here.
+    /// The log index that every node that confirmed the value had at least applied.
     pub state_index: u64,
     /// The receipts of the t nodes.
     pub receipts: Vec<Receipt>,
@@ -61,12 +62,12 @@ pub struct Opened {
     pub culprits: Vec<Culprit>,
 }
 
-/// One node's part in a read: where it logged the decision, and the reply that it signed.
+/// One node's receipt for a read: where it logged the decision, and the reply that it signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
-    /// The node.
+    /// The node that answered.
     pub node: u16,
-    /// Its boot.
+    /// The counter of the boot that answered.
     pub boot_counter: u64,
     /// Index of the decision in its audit log.
     pub audit_index: u64,
@@ -95,16 +96,16 @@ impl Client {
         let until = Instant::now() + inner.net.options.within(LEADERLESS_WITHIN);
         let mut attempt = 0;
         loop {
-            let read = Reading::new(&inner, path, version, purpose)?.run().await;
+            let read = ReadOperation::new(&inner, path, version, purpose)?.run().await;
             match read {
                 // Retry: from a new leader the nodes learn whether an entry that only one of them had seen is
                 // committed.
                 Err(error) if error.code == Code::NotFresh && Instant::now() < until => {
                     pause(attempt).await;
                     attempt += 1;
-                    inner = inner.moved_on().await.unwrap_or(inner);
+                    inner = inner.follow_roster_change().await.unwrap_or(inner);
                 }
-                Err(error) => match inner.once_more(&error, until).await {
+                Err(error) => match inner.state_for_retry(&error, until).await {
                     Some(next) => inner = next,
                     None => return Err(error),
                 },
@@ -114,41 +115,43 @@ impl Client {
     }
 }
 
-/// One call of `get`.
-struct Reading<'a> {
+/// The state of one call of `get`, across its rounds.
+struct ReadOperation<'a> {
     client: &'a Arc<Inner>,
     request: v1::ReadRequest,
+    /// The name of the operation in error messages, such as "read prod/key".
     what: String,
+    /// The number of rounds that have finished.
     rounds: u32,
     target: Target,
     culprits: Vec<Culprit>,
     /// Nodes found at fault; they are not asked again.
     excluded: Vec<u16>,
-    /// What nodes showed in the last round without agreement.
+    /// A description of the nodes' answers in the last round without agreement.
     shown: String,
-    /// Whether all nodes were told of two histories.
-    told: bool,
+    /// Whether a divergence has already been reported to all nodes.
+    divergence_reported: bool,
     /// The data key of the value, once it is open.
     #[cfg(feature = "evidence")]
     data_key: Option<symbolon_crypto::secret::Secret<32>>,
 }
 
-/// Which version a read asks for.
+/// The version that a read asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
-    /// The latest one.
+    /// The latest version.
     Latest,
-    /// The newest that t nodes have shown during this read. Nodes at different distances from the leader may never have the same
-    /// latest version of a busy secret, but they all get this one.
+    /// The newest version that t nodes have shown during this read. Nodes at different distances from the leader may
+    /// never have the same latest version of a busy secret, but they all get this one.
     Pinned,
-    /// The one that the caller has named, or the latest after the pinned one has gone.
+    /// The version that the caller has named, or the latest one after the pinned version has disappeared.
     Fixed,
 }
 
-/// How a round ended.
-enum End {
+/// The result of one round of a read.
+enum RoundResult {
     Opened(Box<Opened>),
-    /// Too few nodes have a fragment that a commitment proves. Repaired ones may do.
+    /// Too few nodes have a fragment that a commitment proves. Repaired fragments may be enough.
     Unproven,
     /// Nodes answered from different states; `highest` is the highest shown.
     Behind {
@@ -162,18 +165,18 @@ struct Requests {
     client_key: Hash,
     min_index: u64,
     with_body: (Bytes, Hash),
-    without: (Bytes, Hash),
+    without_body: (Bytes, Hash),
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ReadOperation<'a> {
     fn new(client: &'a Arc<Inner>, path: &str, version: Option<u64>, purpose: &str) -> Result<Self, Error> {
-        let path = Path::parse(path).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
+        let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         if purpose.len() > TEXT_BYTES_MAX {
-            let what = format!(
+            let message = format!(
                 "a purpose of {} bytes; at most {TEXT_BYTES_MAX} are allowed",
                 purpose.len()
             );
-            return Err(Error::new(Code::TooLarge, what));
+            return Err(Error::new(Code::TooLarge, message));
         }
         if version == Some(0) {
             return Err(Error::new(Code::Malformed, "versions begin at 1")
@@ -198,17 +201,17 @@ impl<'a> Reading<'a> {
             culprits: Vec::new(),
             excluded: Vec::new(),
             shown: String::new(),
-            told: false,
+            divergence_reported: false,
             #[cfg(feature = "evidence")]
             data_key: None,
         })
     }
 
     /// Records each party at fault once for each misdeed.
-    fn accuse(&mut self, caught: impl IntoIterator<Item = Culprit>) {
-        for culprit in caught {
-            let same = |known: &Culprit| known.who == culprit.who && known.what == culprit.what;
-            if !self.culprits.iter().any(same) {
+    fn accuse(&mut self, culprits: impl IntoIterator<Item = Culprit>) {
+        for culprit in culprits {
+            let is_same = |known: &Culprit| known.who == culprit.who && known.what == culprit.what;
+            if !self.culprits.iter().any(is_same) {
                 self.culprits.push(culprit);
             }
         }
@@ -217,8 +220,8 @@ impl<'a> Reading<'a> {
     async fn run(&mut self) -> Result<Opened, Error> {
         let (mut min_index, mut fresh_by) = (0, None);
         loop {
-            let end = match self.round(min_index).await {
-                // The pinned version was deleted meanwhile, or a node has made it up.
+            let result = match self.round(min_index).await {
+                // The pinned version was deleted meanwhile, or a node has invented it.
                 Err(error)
                     if self.target == Target::Pinned && matches!(error.code, Code::NotFound | Code::NoQuorum) =>
                 {
@@ -226,15 +229,15 @@ impl<'a> Reading<'a> {
                     self.accuse(error.culprits.iter().cloned());
                     continue;
                 }
-                end => end?,
+                result => result?,
             };
-            match end {
-                End::Opened(mut opened) => {
+            match result {
+                RoundResult::Opened(mut opened) => {
                     opened.culprits = std::mem::take(&mut self.culprits);
                     return Ok(*opened);
                 }
-                End::Unproven => self.request.unproven = true,
-                End::Behind { highest, shown } => {
+                RoundResult::Unproven => self.request.unproven = true,
+                RoundResult::Behind { highest, shown } => {
                     let now = Instant::now();
                     if now >= *fresh_by.get_or_insert(now + FRESH_WITHIN) {
                         let mut error = Error::new(
@@ -267,12 +270,12 @@ impl<'a> Reading<'a> {
             let hash = sha256(&bytes);
             (bytes, hash)
         };
-        let (with_body, without) = (encoded(true), encoded(false));
+        let (with_body, without_body) = (encoded(true), encoded(false));
         Requests {
             client_key: *self.client.net.identity.fingerprint(),
             min_index,
             with_body,
-            without,
+            without_body,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Opens the value from t replies that agree: checks the body, combines the fragments, names the party at fault.
 
 use super::rounds::CollectedReplies;
-use super::{Opened, Reading, Receipt};
+use super::{Opened, ReadOperation, Receipt};
 use crate::error::{Culprit, Error, Misdeed, Who};
 use crate::node::Failure;
 use crate::reply::Reply;
@@ -14,52 +14,52 @@ use symbolon_wire::ids::{PrincipalId, SecretId};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
-/// The result of opening.
+/// The result of an attempt to decrypt the value from replies that agree.
 pub(super) enum Step {
     Opened(Box<Opened>),
-    /// No agreeing node has sent a body that fits.
+    /// No agreeing node has sent a body that matches the record hash.
     NoBody,
-    /// These nodes' fragments do not open it, and more are needed to tell whose are wrong.
+    /// These nodes' fragments do not open the value, and more fragments are needed to find out whose are wrong.
     Doubt(Vec<u16>),
     /// A node was found at fault; look again at the remaining replies.
     Again,
 }
 
-impl Reading<'_> {
+impl ReadOperation<'_> {
     /// Checks the body, combines the fragments and opens the value.
-    pub(super) fn open(&mut self, heard: &mut CollectedReplies, members: &[usize]) -> Result<Step, Error> {
-        let first = members.first().and_then(|place| heard.replies.get(*place));
+    pub(super) fn open(&mut self, collected: &mut CollectedReplies, members: &[usize]) -> Result<Step, Error> {
+        let first = members.first().and_then(|place| collected.replies.get(*place));
         let Some((record_hash, epoch)) = first.map(|reply| (reply.record_hash, reply.epoch)) else {
             return Ok(Step::NoBody);
         };
         let Some(shared) = self.client.epochs.get(epoch) else {
-            let what = format!(
+            let message = format!(
                 "cannot {}: it is shared in epoch {epoch}, whose roster this client does not know",
                 self.what
             );
-            return Err(Error::new(Code::EpochChanged, what).next("connect again to fetch the roster"));
+            return Err(Error::new(Code::EpochChanged, message).next("connect again to fetch the roster"));
         };
-        let sender = heard
+        let sender = collected
             .replies
             .iter()
             .position(|reply| reply.record_hash == record_hash && reply.body.is_some());
         let Some(sender) = sender else { return Ok(Step::NoBody) };
-        let Some(body) = heard.replies.get_mut(sender).and_then(|reply| reply.body.take()) else {
+        let Some(body) = collected.replies.get_mut(sender).and_then(|reply| reply.body.take()) else {
             return Ok(Step::NoBody);
         };
-        let parsed = Parts::parse(&body).ok().and_then(|parts| {
+        let parsed = BodyFields::parse(&body).ok().and_then(|parts| {
             let dealing = parts.dealing(&self.client.net.roster, &shared.sharing, &body)?;
-            let fits = *dealing.record_hash() == record_hash;
+            let matches_record = *dealing.record_hash() == record_hash;
             #[cfg(feature = "sabotage")]
-            let fits = fits || symbolon_sabotage::Bug::BodyUnchecked.on();
-            fits.then_some((parts, dealing))
+            let matches_record = matches_record || symbolon_sabotage::Bug::BodyUnchecked.on();
+            matches_record.then_some((parts, dealing))
         });
         let Some((parts, dealing)) = parsed else {
-            self.accuse(heard.replies.get(sender).map(|reply| reply.blame(Misdeed::WrongBody)));
+            self.accuse(collected.replies.get(sender).map(|reply| reply.blame(Misdeed::WrongBody)));
             return Ok(Step::Again);
         };
         if self.request.version != 0 && body.version != self.request.version {
-            let liars = members.iter().filter_map(|place| heard.replies.get(*place));
+            let liars = members.iter().filter_map(|place| collected.replies.get(*place));
             let mut error = Error::new(
                 Code::NodeAtFault,
                 format!("cannot {}: t nodes answer with another version", self.what),
@@ -67,20 +67,20 @@ impl Reading<'_> {
             error.culprits = liars.map(|reply| reply.blame(Misdeed::NotAnAnswer)).collect();
             return Err(error);
         }
-        let agreed: Vec<&Reply> = members.iter().filter_map(|place| heard.replies.get(*place)).collect();
-        // More nodes may vouch for it than are needed to open it.
-        let opening = agreed.iter().take(usize::from(shared.sharing.t()));
-        // A node that has replaced another holds earlier fragments at that one's point.
+        let agreed: Vec<&Reply> = members.iter().filter_map(|place| collected.replies.get(*place)).collect();
+        // More nodes may confirm the value than are needed to open it.
+        let needed_replies = agreed.iter().take(usize::from(shared.sharing.t()));
+        // A node that has replaced another holds earlier fragments at the replaced node's point.
         let point = |node| self.client.epochs.point(shared, node);
-        let at = |reply: &'_ Reply| Some((point(reply.node)?, reply.node));
-        let fragments: Vec<(u16, &Fragment)> = opening
+        let point_and_node = |reply: &'_ Reply| Some((point(reply.node)?, reply.node));
+        let fragments: Vec<(u16, &Fragment)> = needed_replies
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
             .collect();
-        let all = || heard.replies.iter().filter(|reply| reply.record_hash == record_hash);
-        let offered: Vec<_> = all()
+        let same_record = || collected.replies.iter().filter(|reply| reply.record_hash == record_hash);
+        let offered: Vec<_> = same_record()
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
             .collect();
-        let nodes: BTreeMap<u16, u16> = all().filter_map(at).collect();
+        let nodes: BTreeMap<u16, u16> = same_record().filter_map(point_and_node).collect();
         let unlocked = match dealing.unlock(shared.lagrange(), &fragments) {
             Err(wrong @ UnlockError::KeyCommitment { .. }) if self.request.unproven => {
                 dealing.unlock_any(shared.lagrange(), &offered).ok_or(wrong)
@@ -90,26 +90,27 @@ impl Reading<'_> {
         let key = match unlocked {
             Ok(key) => key,
             Err(UnlockError::KeyCommitment { .. }) => {
-                // A helper may have spoilt an unproven fragment, so its node is not at fault.
+                // A node that helped with the repair may have corrupted an unproven fragment, so its holder is not at
+                // fault.
                 let wrong = match self.request.unproven {
                     true => Vec::new(),
                     false => dealing.culprits(shared.lagrange(), &offered),
                 };
                 let wrong: Vec<u16> = wrong.iter().filter_map(|point| nodes.get(point).copied()).collect();
                 if wrong.is_empty() && (dealing.is_reshared() || self.request.unproven) {
-                    let doubted = nodes.into_values().collect();
+                    let suspects = nodes.into_values().collect();
                     // Another answer may settle it.
-                    if let Some(reply) = heard.replies.get_mut(sender) {
+                    if let Some(reply) = collected.replies.get_mut(sender) {
                         reply.body = Some(body);
                     }
-                    return Ok(Step::Doubt(doubted));
+                    return Ok(Step::Doubt(suspects));
                 }
                 if wrong.is_empty() {
                     return Err(self.author_at_fault(&parts, &agreed, Misdeed::BadDealing));
                 }
-                let caught = all().filter(|reply| wrong.contains(&reply.node));
-                self.accuse(caught.map(|reply| reply.blame(Misdeed::WrongFragment)));
-                self.drop_wrong(heard, sender, body, &wrong);
+                let faulty_replies = same_record().filter(|reply| wrong.contains(&reply.node));
+                self.accuse(faulty_replies.map(|reply| reply.blame(Misdeed::WrongFragment)));
+                self.drop_wrong_fragments(collected, sender, body, &wrong);
                 return Ok(Step::Again);
             }
             Err(error) => return Err(Error::new(Code::Internal, error.to_string())),
@@ -123,7 +124,7 @@ impl Reading<'_> {
             let copy = symbolon_crypto::secret::Secret::fill(|bytes| bytes.copy_from_slice(key.expose().expose()));
             self.data_key = Some(copy);
         }
-        self.name_liars(&heard.replies, &agreed, body.version);
+        self.blame_contradicting_nodes(&collected.replies, &agreed, body.version);
         Ok(Step::Opened(Box::new(Opened {
             value,
             content_type: dealing.content_type().to_owned(),
@@ -137,11 +138,11 @@ impl Reading<'_> {
         })))
     }
 
-    /// Removes the replies with wrong fragments. The body fits, so it moves to a reply that still counts.
-    fn drop_wrong(&mut self, heard: &mut CollectedReplies, sender: usize, body: v1::StoredVersion, wrong: &[u16]) {
-        let record_hash = heard.replies.get(sender).map(|reply| reply.record_hash);
-        heard.replies.retain(|reply| !wrong.contains(&reply.node));
-        if let Some(keeper) = heard
+    /// Removes the replies with wrong fragments. The body is valid, so it moves to a reply that still counts.
+    fn drop_wrong_fragments(&mut self, collected: &mut CollectedReplies, sender: usize, body: v1::StoredVersion, wrong: &[u16]) {
+        let record_hash = collected.replies.get(sender).map(|reply| reply.record_hash);
+        collected.replies.retain(|reply| !wrong.contains(&reply.node));
+        if let Some(keeper) = collected
             .replies
             .iter_mut()
             .find(|reply| Some(reply.record_hash) == record_hash)
@@ -149,36 +150,37 @@ impl Reading<'_> {
             keeper.body = Some(body);
         }
         for node in wrong {
-            let caught = Error::at_fault(*node, Misdeed::WrongFragment);
-            heard.failures.push((*node, Failure::AtFault(caught)));
+            let error = Error::at_fault(*node, Misdeed::WrongFragment);
+            collected.failures.push((*node, Failure::AtFault(error)));
             self.excluded.push(*node);
         }
     }
 
-    /// Names nodes that lied: t nodes agree on a version, and these showed another record for it, from no later state.
-    fn name_liars(&mut self, replies: &[Reply], agreed: &[&Reply], version: u64) {
+    /// Blames nodes that lied: t nodes agree on a version, and these nodes showed another record for it, from no later
+    /// state.
+    fn blame_contradicting_nodes(&mut self, replies: &[Reply], agreed: &[&Reply], version: u64) {
         let Some(first) = agreed.first() else { return };
-        let other = |reply: &&Reply| {
+        let contradicts = |reply: &&Reply| {
             reply.epoch == first.epoch && reply.version == version && reply.record_hash != first.record_hash
         };
         self.accuse(
             replies
                 .iter()
-                .filter(other)
+                .filter(contradicts)
                 .map(|reply| reply.blame(Misdeed::OtherHistory)),
         );
     }
 
-    fn author_at_fault(&mut self, parts: &Parts, agreed: &[&Reply], what: Misdeed) -> Error {
+    fn author_at_fault(&mut self, parts: &BodyFields, agreed: &[&Reply], misdeed: Misdeed) -> Error {
         let evidence = agreed.iter().map(|reply| reply.evidence()).collect();
         let culprit = Culprit {
             who: Who::Author(PrincipalId(parts.author)),
-            what,
+            what: misdeed,
             evidence,
         };
         let mut error = Error::new(
             Code::AuthorAtFault,
-            format!("cannot {}: its author dealt badly", self.what),
+            format!("cannot {}: its author wrote invalid fragments or ciphertext", self.what),
         );
         error.culprits = std::mem::take(&mut self.culprits);
         error.culprit(culprit).next("ask the author to write it again")
@@ -199,14 +201,14 @@ fn receipt(reply: &Reply) -> Receipt {
 }
 
 /// The fixed-length fields of a body.
-struct Parts {
+struct BodyFields {
     tenant: [u8; 16],
     secret: [u8; 16],
     author: [u8; 16],
     write_nonce: [u8; 32],
 }
 
-impl Parts {
+impl BodyFields {
     fn parse(body: &v1::StoredVersion) -> Result<Self, CommandError> {
         Ok(Self {
             tenant: fixed("tenant", &body.tenant)?,
@@ -216,8 +218,8 @@ impl Parts {
         })
     }
 
-    /// The dealing, with contexts and digests computed here. Epoch, roster hash, n and t come from the roster, not from
-    /// the body.
+    /// Returns the dealing, with contexts and digests computed here. Epoch, roster hash, n and t come from the roster,
+    /// not from the body.
     fn dealing<'a>(&self, roster: &Roster, sharing: &'a Sharing, body: &'a v1::StoredVersion) -> Option<Dealing<'a>> {
         let value = ValueContext {
             cluster: roster.cluster.bytes(),

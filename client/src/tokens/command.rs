@@ -1,4 +1,4 @@
-//! Tokens that a command of the platform prints, such as `buildkite-agent oidc request-token`.
+//! OIDC tokens that a command of the CI system prints, such as `buildkite-agent oidc request-token`.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use symbolon_wire::Code;
 use super::{PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
-/// The command line; a shell runs it, with the audience in `SYMBOLON_AUDIENCE`.
-pub(super) const COMMAND: &str = "SYMBOLON_TOKEN_COMMAND";
-const AUDIENCE: &str = "SYMBOLON_AUDIENCE";
+/// The environment variable that holds the command line. A shell runs it, with the audience in `SYMBOLON_AUDIENCE`.
+pub(super) const COMMAND_VARIABLE: &str = "SYMBOLON_TOKEN_COMMAND";
+const AUDIENCE_VARIABLE: &str = "SYMBOLON_AUDIENCE";
 
-const WITHIN: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// See the module.
+/// A token source that runs a shell command and reads the token from its output.
 #[derive(Debug)]
 pub(super) struct Command(String);
 
@@ -28,29 +28,29 @@ impl Command {
 impl Tokens for Command {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         Box::pin(async move {
-            let failed = |why: String| {
-                Error::new(Code::Local, format!("{COMMAND} gives no token"))
-                    .because(why)
-                    .next(format!("it is to print one whose audience is ${AUDIENCE}"))
+            let failed = |reason: String| {
+                Error::new(Code::Local, format!("{COMMAND_VARIABLE} gives no token"))
+                    .because(reason)
+                    .next(format!("it must print a token whose audience is ${AUDIENCE_VARIABLE}"))
             };
             let mut command = tokio::process::Command::new("/bin/sh");
-            command.args(["-c", &self.0]).env(AUDIENCE, wanted.audience);
+            command.args(["-c", &self.0]).env(AUDIENCE_VARIABLE, wanted.audience);
             command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-            let done = tokio::time::timeout(WITHIN, command.output()).await;
-            let done = done.map_err(|_| failed(format!("it did not end in {} s", WITHIN.as_secs())))?;
-            let done = done.map_err(|error| failed(error.to_string()))?;
-            let printed = String::from_utf8_lossy(&done.stdout);
-            match done.status.success() && !printed.trim().is_empty() {
+            let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
+            let output = output.map_err(|_| failed(format!("it did not exit within {} s", COMMAND_TIMEOUT.as_secs())))?;
+            let output = output.map_err(|error| failed(error.to_string()))?;
+            let printed = String::from_utf8_lossy(&output.stdout);
+            match output.status.success() && !printed.trim().is_empty() {
                 true => Ok(PlatformToken::new(&printed)),
                 false => {
-                    let why = String::from_utf8_lossy(&done.stderr);
-                    Err(failed(format!("{}: {}", done.status, why.trim())))
+                    let stderr = String::from_utf8_lossy(&output.stderr);
+                    Err(failed(format!("{}: {}", output.status, stderr.trim())))
                 }
             }
         })
     }
 
     fn name(&self) -> &'static str {
-        COMMAND
+        COMMAND_VARIABLE
     }
 }

@@ -14,29 +14,29 @@ use zeroize::{Zeroize, Zeroizing};
 use super::{PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
-pub(super) const URL: &str = "ACTIONS_ID_TOKEN_REQUEST_URL";
-pub(super) const TOKEN: &str = "ACTIONS_ID_TOKEN_REQUEST_TOKEN";
+pub(super) const URL_VARIABLE: &str = "ACTIONS_ID_TOKEN_REQUEST_URL";
+pub(super) const TOKEN_VARIABLE: &str = "ACTIONS_ID_TOKEN_REQUEST_TOKEN";
 
-/// The nodes that are dialled within this time see the same token. It lives for five minutes.
-const SHARED_FOR: Duration = Duration::from_secs(60);
-/// Largest answer, bytes.
+/// How long a token is reused for connections to further nodes. The token itself is valid for five minutes.
+const TOKEN_REUSE_TIME: Duration = Duration::from_secs(60);
+/// The maximum size of GitHub's answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// See the module.
+/// A token source that requests OIDC tokens from GitHub Actions.
 pub(super) struct Github {
     url: String,
     authorization: Zeroizing<String>,
-    last: Mutex<Option<Shared>>,
+    last: Mutex<Option<CachedToken>>,
 }
 
-struct Shared {
+struct CachedToken {
     audience: String,
-    at: Instant,
+    fetched_at: Instant,
     token: Arc<PlatformToken>,
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct TokenResponse {
     value: String,
 }
 
@@ -56,23 +56,23 @@ impl Github {
     }
 
     async fn fetch(&self, audience: &str) -> Result<PlatformToken, Error> {
-        let with = if self.url.contains('?') { '&' } else { '?' };
-        let url = format!("{}{with}audience={}", self.url, audience.replace(':', "%3A"));
-        let failed = |why: String| {
+        let separator = if self.url.contains('?') { '&' } else { '?' };
+        let url = format!("{}{separator}audience={}", self.url, audience.replace(':', "%3A"));
+        let failed = |reason: String| {
             Error::new(Code::Local, "GitHub gives this job no token")
-                .because(why)
+                .because(reason)
                 .next("the workflow's job needs: permissions: {id-token: write, contents: read}")
         };
         let fetched = get(Get {
             url: &url,
             authorization: Some(&self.authorization),
-            // A company's own GitHub is on its own network.
+            // A company's own GitHub server is on its internal network.
             inner: true,
             bytes_max: ANSWER_BYTES_MAX,
         });
         let fetched = fetched.await.map_err(|error| failed(error.to_string()))?;
-        let mut answer: Answer =
-            serde_json::from_slice(&fetched).map_err(|_| failed("its answer holds none".to_owned()))?;
+        let mut answer: TokenResponse =
+            serde_json::from_slice(&fetched).map_err(|_| failed("its answer contains no token".to_owned()))?;
         let token = PlatformToken::new(&answer.value);
         answer.value.zeroize();
         Ok(token)
@@ -83,14 +83,14 @@ impl Tokens for Github {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         Box::pin(async move {
             let mut last = self.last.lock().await;
-            let fits = |shared: &&Shared| shared.audience == wanted.audience && shared.at.elapsed() < SHARED_FOR;
-            if let Some(shared) = last.as_ref().filter(fits) {
-                return Ok(PlatformToken::new(shared.token.expose()));
+            let is_reusable = |cached: &&CachedToken| cached.audience == wanted.audience && cached.fetched_at.elapsed() < TOKEN_REUSE_TIME;
+            if let Some(cached) = last.as_ref().filter(is_reusable) {
+                return Ok(PlatformToken::new(cached.token.expose()));
             }
             let token = Arc::new(self.fetch(wanted.audience).await?);
-            *last = Some(Shared {
+            *last = Some(CachedToken {
                 audience: wanted.audience.to_owned(),
-                at: Instant::now(),
+                fetched_at: Instant::now(),
                 token: Arc::clone(&token),
             });
             Ok(PlatformToken::new(token.expose()))

@@ -1,5 +1,5 @@
-//! Tokens that a platform gives a job when it starts, one for each node, because nobody can choose their audience later.
-//! Each node sees its own alone: it could log in to the others with theirs.
+//! OIDC tokens that a job receives when it starts. There is one for each node, because nobody can choose their audience
+//! later. Each node sees only its own token, because it could log in to the other nodes with theirs.
 
 use std::path::PathBuf;
 
@@ -9,31 +9,32 @@ use symbolon_wire::Code;
 use super::{PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
-/// The variable of a node's token is this with the node's number: GitLab's `id_tokens` sets it.
-pub(super) const VARIABLE: &str = "SYMBOLON_TOKEN_";
-/// Names the folder with a pod's tokens, if it is another than the next.
+/// The prefix of the variable that holds a node's token. The node's index follows it. GitLab's `id_tokens` sets these
+/// variables.
+pub(super) const VARIABLE_PREFIX: &str = "SYMBOLON_TOKEN_";
+/// The variable that names the directory with a pod's tokens, if that is not the default.
 pub(super) const FOLDER_VARIABLE: &str = "SYMBOLON_TOKENS";
-const FOLDER: &str = "/var/run/secrets/symbolon";
+const DEFAULT_DIRECTORY: &str = "/var/run/secrets/symbolon";
 
-/// The folder with a pod's tokens, if there is one.
+/// Returns the directory with a pod's tokens, if there is one.
 #[must_use]
 pub fn folder() -> Option<PathBuf> {
-    let told = std::env::var_os(FOLDER_VARIABLE).filter(|folder| !folder.is_empty());
-    let folder = told.map_or_else(|| PathBuf::from(FOLDER), PathBuf::from);
+    let configured = std::env::var_os(FOLDER_VARIABLE).filter(|folder| !folder.is_empty());
+    let folder = configured.map_or_else(|| PathBuf::from(DEFAULT_DIRECTORY), PathBuf::from);
     folder.join("node-1").exists().then_some(folder)
 }
 
-/// Tokens in variables.
+/// A token source that reads environment variables.
 #[derive(Debug)]
 pub(super) struct Variables;
 
 impl Tokens for Variables {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
-        let name = format!("{VARIABLE}{}", wanted.node);
-        let found = std::env::var(&name).ok().filter(|token| !token.is_empty());
-        let token = found.map(|token| PlatformToken::new(&token)).ok_or_else(|| {
-            let told = format!("there is no token for node {}", wanted.node);
-            Error::new(Code::Local, told).next(format!("set {name} as well, with the audience of that node"))
+        let name = format!("{VARIABLE_PREFIX}{}", wanted.node);
+        let value = std::env::var(&name).ok().filter(|token| !token.is_empty());
+        let token = value.map(|token| PlatformToken::new(&token)).ok_or_else(|| {
+            let message = format!("there is no token for node {}", wanted.node);
+            Error::new(Code::Local, message).next(format!("set {name} as well, with the audience of that node"))
         });
         Box::pin(std::future::ready(token))
     }
@@ -43,7 +44,7 @@ impl Tokens for Variables {
     }
 }
 
-/// Tokens in files, which the platform renews: they are read again each time.
+/// A token source that reads files. The platform renews them, so they are read again each time.
 #[derive(Debug)]
 pub(super) struct Files(PathBuf);
 
@@ -58,8 +59,8 @@ impl Tokens for Files {
         let path = self.0.join(format!("node-{}", wanted.node));
         let token = std::fs::read_to_string(&path).map(|token| PlatformToken::new(&token));
         let token = token.map_err(|error| {
-            let told = format!("there is no token for node {}", wanted.node);
-            Error::new(Code::Local, told)
+            let message = format!("there is no token for node {}", wanted.node);
+            Error::new(Code::Local, message)
                 .because(format!("{}: {error}", path.display()))
                 .next("the pod needs a projected serviceAccountToken for each node")
         });

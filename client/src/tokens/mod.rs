@@ -1,5 +1,6 @@
-//! Tokens of the platform that runs this process: with one, a job logs in without a key of its own that somebody made and
-//! copied. Each connection shows a token, which lets the job in until it expires; the client then shows a new one.
+//! OIDC tokens from the CI system or Kubernetes cluster that runs this process. With such a token, a job logs in
+//! without a key that somebody had to create and copy. Each connection presents a token, which is valid until it
+//! expires. The client then presents a new one.
 
 mod command;
 mod github;
@@ -15,11 +16,11 @@ use zeroize::Zeroizing;
 
 use crate::error::Error;
 
-/// A token, which is never printed.
+/// An OIDC token, which is never printed.
 pub struct PlatformToken(Zeroizing<String>);
 
 impl PlatformToken {
-    /// The token in `text`, without the spaces around it.
+    /// Creates a token from `text`, without the surrounding whitespace.
     #[must_use]
     pub fn new(text: &str) -> Self {
         Self(Zeroizing::new(text.trim().to_owned()))
@@ -36,38 +37,39 @@ impl fmt::Debug for PlatformToken {
     }
 }
 
-/// For whom a token is needed.
+/// The audience and the node for which a token is requested.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// The audience of a token that counts on all nodes. It holds the key of this client: others can do nothing with it.
+    /// The audience of a token that is valid on all nodes. It contains this client's key, so the token is useless to
+    /// others.
     pub audience: &'a str,
     /// The node that will see the token, for platforms where nobody can choose the audience.
     pub node: u16,
 }
 
-/// Where tokens come from.
+/// A source of OIDC tokens.
 pub trait Tokens: Send + Sync + fmt::Debug + 'static {
-    /// A token that counts now.
+    /// Returns a token that is currently valid.
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>>;
 
-    /// The platform, for messages.
+    /// Returns the name of the source, for messages.
     fn name(&self) -> &'static str;
 }
 
-/// Variables that hold a platform's tokens, or fetch some. Programs that are not to log in must not get them;
-/// `SYMBOLON_TOKEN_1` and so on belong to them as well.
-pub const VARIABLES: [&str; 4] = [github::URL, github::TOKEN, command::COMMAND, given::FOLDER_VARIABLE];
+/// The variables that hold OIDC tokens or allow fetching them, in addition to `SYMBOLON_TOKEN_1` and so on. Programs
+/// that must not log in must not get them.
+pub const VARIABLES: [&str; 4] = [github::URL_VARIABLE, github::TOKEN_VARIABLE, command::COMMAND_VARIABLE, given::FOLDER_VARIABLE];
 
-/// Whether this variable gives its reader a platform's token.
+/// Returns whether this environment variable gives access to an OIDC token.
 #[must_use]
 pub fn is_variable(name: &str) -> bool {
     VARIABLES.contains(&name)
         || name
-            .strip_prefix(given::VARIABLE)
+            .strip_prefix(given::VARIABLE_PREFIX)
             .is_some_and(|node| node.parse::<u16>().is_ok())
 }
 
-/// What a job has to do to get tokens, if it runs on a platform that would give it some.
+/// Returns advice on how a job gets tokens, if it runs in a CI system that could issue them.
 #[must_use]
 pub fn missing() -> Option<&'static str> {
     let runs_in = |name: &str| std::env::var_os(name).is_some();
@@ -77,20 +79,20 @@ pub fn missing() -> Option<&'static str> {
     runs_in("GITLAB_CI").then_some("add id_tokens to the job: SYMBOLON_TOKEN_1 and so on, one for each node")
 }
 
-/// The tokens of the platform on which this process runs, if it gives some: `SYMBOLON_TOKEN_COMMAND`, `SYMBOLON_TOKEN_1`
-/// and so on, the files that a pod gets, or GitHub Actions.
+/// Returns the source of tokens for this process, if there is one: `SYMBOLON_TOKEN_COMMAND`, `SYMBOLON_TOKEN_1` and so
+/// on, the files that a pod gets, or GitHub Actions.
 #[must_use]
 pub fn of_this_job() -> Option<Arc<dyn Tokens>> {
-    let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    if let Some(line) = set(command::COMMAND) {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    if let Some(line) = variable(command::COMMAND_VARIABLE) {
         return Some(Arc::new(command::Command::new(line)));
     }
-    if set(&format!("{}1", given::VARIABLE)).is_some() {
+    if variable(&format!("{}1", given::VARIABLE_PREFIX)).is_some() {
         return Some(Arc::new(given::Variables));
     }
     if let Some(folder) = given::folder() {
         return Some(Arc::new(given::Files::new(folder)));
     }
-    let github = set(github::URL).zip(set(github::TOKEN));
+    let github = variable(github::URL_VARIABLE).zip(variable(github::TOKEN_VARIABLE));
     github.map(|(url, token)| Arc::new(github::Github::new(url, &token)) as Arc<dyn Tokens>)
 }

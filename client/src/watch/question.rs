@@ -1,12 +1,12 @@
-//! The request to one node, and how a watch begins.
+//! Builds the watch request to one node, and finds the position at which a watch begins.
 
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
 use crate::node::{Failure, Node};
-use crate::query::{OfKind, ask, encode};
+use crate::query::{FromAnswer, ask, encode};
 use crate::random;
 use crate::round::{Event, Round};
-use crate::verdict::{AttemptSummary, conclude};
+use crate::verdict::{AttemptSummary, error_from_failures};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use symbolon_wire::{Code, v1};
 
 /// Parses a path; with a slash at its end it is a folder.
 pub(super) fn target(path: &str) -> Result<Target, Error> {
-    let (own, folder) = match path.strip_suffix('/') {
+    let (name, folder) = match path.strip_suffix('/') {
         Some("") => return Ok(Target::Folder(String::new())),
         Some(folder) => (folder, true),
         None => (path, false),
     };
-    let own = Path::parse(own).map_err(|bad| Error::new(Code::BadPath, bad.to_string()))?;
-    let own = own.as_str().to_owned();
+    let name = Path::parse(name).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
+    let name = name.as_str().to_owned();
     Ok(if folder {
-        Target::Folder(own)
+        Target::Folder(name)
     } else {
-        Target::Secret(own)
+        Target::Secret(name)
     })
 }
 
@@ -45,19 +45,20 @@ pub(super) fn request(target: &Target, after: u64, wait: Duration, now: bool) ->
 }
 
 impl Inner {
-    /// The position where a watch begins: the lowest that t nodes report, which at least one honest node has reached.
-    pub(super) async fn stand(self: &Arc<Self>, what: &str, target: &Target) -> Result<u64, Error> {
-        self.lasting(|inner| async move { inner.stands_now(what, target).await })
+    /// Returns the position at which a watch begins: the lowest that t nodes report, which at least one honest node has
+    /// reached.
+    pub(super) async fn start_position(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
+        self.with_retries(|inner| async move { inner.start_position_once(operation, target).await })
             .await
     }
 
-    async fn stands_now(self: &Arc<Self>, what: &str, target: &Target) -> Result<u64, Error> {
+    async fn start_position_once(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
         let bytes = request(target, 0, Duration::ZERO, true);
         let within = self.net.options.request_timeout;
-        let asking = |node| ask::<v1::WatchReply>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked(&[]), &self.spares.questions);
+        let send = |node| ask::<v1::WatchReply>(node, bytes.clone(), within);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
         for _ in 0..self.threshold() {
-            round.ask(asking);
+            round.ask(send);
         }
         let (mut positions, mut failures) = (Vec::new(), Vec::new());
         loop {
@@ -65,20 +66,20 @@ impl Inner {
                 Event::From(_, Ok(reply)) => positions.push(reply.upto),
                 Event::From(node, Err(failure)) => {
                     failures.push((node, failure));
-                    round.ask(asking);
+                    round.ask(send);
                 }
                 Event::Slow => {
-                    round.ask(asking);
+                    round.ask(send);
                 }
                 Event::Idle => {
-                    let tried = AttemptSummary {
-                        what,
+                    let summary = AttemptSummary {
+                        operation_name: operation,
                         needed: self.threshold(),
                         answered: positions.len(),
                         threshold: self.threshold(),
-                        blocking: self.blocking(),
+                        blocking_refusals: self.blocking_refusals(),
                     };
-                    return Err(conclude(&tried, failures, Vec::new()));
+                    return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
             }
             if positions.len() >= self.threshold() {
@@ -90,8 +91,8 @@ impl Inner {
 
 /// Waits for one node's answer.
 pub(super) async fn poll(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<v1::WatchReply, Failure> {
-    let answered = node.await_news(bytes, within).await?;
-    v1::WatchReply::of(answered.answer)
+    let response = node.long_poll(bytes, within).await?;
+    v1::WatchReply::of(response.answer)
         .ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
 }
 

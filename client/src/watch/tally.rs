@@ -1,5 +1,6 @@
-//! Merges the nodes' reports of changes. A change counts once t nodes report it alike, and a stretch of the log counts
-//! as free of changes once t nodes say so. One node can thus neither invent nor hide a change, and none is missed.
+//! Merges the nodes' reports of changes. A change counts once t nodes report it identically, and a stretch of the log
+//! counts as free of changes once t nodes say so. One node can thus neither invent nor hide a change, and none is
+//! missed.
 
 use crate::error::Misdeed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,25 +9,25 @@ use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::limits::{DELETE_VERSIONS_MAX, VERSIONS_MAX};
 use symbolon_wire::v1;
 
-/// One change may name every version of a secret, so the limit that `take` checks must allow that many.
+/// One change may name every version of a secret, so the limit that `record` checks must allow that many.
 const _: () = assert!(DELETE_VERSIONS_MAX as u64 >= VERSIONS_MAX);
 
-/// What one node has reported.
+/// The changes that one node has reported.
 #[derive(Debug, Default)]
 struct NodeReport {
-    /// It has reported everything up to this log index.
+    /// The log index up to which the node has reported everything.
     covered: u64,
-    /// Its changes that are not settled yet.
+    /// The node's changes that are not settled yet, by log index.
     changes: BTreeMap<u64, v1::Change>,
 }
 
-/// The nodes' answers, merged.
+/// The merged reports of all nodes about the changes that a watch covers.
 #[derive(Debug)]
 pub(crate) struct Tally {
     threshold: usize,
-    /// Everything up to this log index is settled.
+    /// The log index up to which everything is settled.
     position: u64,
-    told: BTreeMap<u16, NodeReport>,
+    reports: BTreeMap<u16, NodeReport>,
 }
 
 /// The result of merging the reports.
@@ -43,49 +44,49 @@ pub(crate) enum Step {
 impl Tally {
     /// Starts after `position`, without reports.
     pub(crate) fn new(nodes: impl Iterator<Item = u16>, threshold: usize, position: u64) -> Self {
-        let told = nodes.map(|node| (node, NodeReport::default())).collect();
+        let reports = nodes.map(|node| (node, NodeReport::default())).collect();
         Self {
             threshold,
             position,
-            told,
+            reports,
         }
     }
 
-    /// Everything up to this log index is settled.
+    /// Returns the log index up to which everything is settled.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// The position after which to ask `node`.
+    /// Returns the position after which to ask `node` for changes.
     pub(crate) fn covered(&self, node: u16) -> u64 {
-        self.told
+        self.reports
             .get(&node)
-            .map_or(self.position, |told| told.covered.max(self.position))
+            .map_or(self.position, |report| report.covered.max(self.position))
     }
 
-    /// Changes reported by `node` that are not settled yet.
+    /// Returns the number of changes reported by `node` that are not settled yet.
     pub(crate) fn backlog(&self, node: u16) -> usize {
-        self.told.get(&node).map_or(0, |told| told.changes.len())
+        self.reports.get(&node).map_or(0, |report| report.changes.len())
     }
 
     /// Drops reports that are not settled, so that the nodes can be asked again.
-    pub(crate) fn forget(&mut self) {
-        self.told.values_mut().for_each(|told| *told = NodeReport::default());
+    pub(crate) fn discard_unsettled(&mut self) {
+        self.reports.values_mut().for_each(|report| *report = NodeReport::default());
     }
 
-    /// Takes an answer about changes at `target` after `after`.
+    /// Records a node's answer about changes at `target` after `after`.
     ///
     /// # Errors
-    /// [`Misdeed::NotAnAnswer`] if it does not fit the question.
-    pub(crate) fn take(
+    /// [`Misdeed::NotAnAnswer`] if the answer does not match the request.
+    pub(crate) fn record(
         &mut self,
         node: u16,
         target: &Target,
         after: u64,
         reply: v1::WatchReply,
     ) -> Result<(), Misdeed> {
-        let ascend = reply.changes.is_sorted_by(|one, next| one.log_index < next.log_index);
-        let fits = |change: &v1::Change| {
+        let is_ascending = reply.changes.is_sorted_by(|change, next| change.log_index < next.log_index);
+        let is_valid = |change: &v1::Change| {
             change.log_index > after
                 && change.log_index <= reply.upto
                 && target.covers(&change.path)
@@ -93,16 +94,16 @@ impl Tally {
                 && change.path.len() <= PATH_BYTES_MAX
                 && change.versions.len().max(change.destroyed.len()) <= DELETE_VERSIONS_MAX
         };
-        if !ascend || !reply.changes.iter().all(fits) {
+        if !is_ascending || !reply.changes.iter().all(is_valid) {
             return Err(Misdeed::NotAnAnswer);
         }
-        // An answer to a request from before `forget` leaves a gap.
+        // An answer to a request from before `discard_unsettled` leaves a gap.
         if after <= self.covered(node)
-            && let Some(told) = self.told.get_mut(&node)
+            && let Some(report) = self.reports.get_mut(&node)
         {
-            let news = reply.changes.into_iter().map(|change| (change.log_index, change));
-            told.changes.extend(news.filter(|(index, _)| *index > self.position));
-            told.covered = told.covered.max(reply.upto);
+            let new_changes = reply.changes.into_iter().map(|change| (change.log_index, change));
+            report.changes.extend(new_changes.filter(|(index, _)| *index > self.position));
+            report.covered = report.covered.max(reply.upto);
         }
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Tally {
             if upto <= self.position {
                 return Step::Wait;
             }
-            let first = self.told.values().filter_map(|told| told.changes.keys().next()).min();
+            let first = self.reports.values().filter_map(|report| report.changes.keys().next()).min();
             let Some(index) = first.copied().filter(|index| *index <= upto) else {
                 self.settle(upto);
                 return Step::Wait;
@@ -130,40 +131,41 @@ impl Tally {
         }
     }
 
-    /// The log index up to which t nodes have reported everything.
+    /// Returns the log index up to which t nodes have reported everything.
     fn covered_by_t(&self) -> u64 {
-        let mut covered: Vec<u64> = self.told.values().map(|told| told.covered).collect();
-        covered.sort_unstable_by(|one, other| other.cmp(one));
+        let mut covered: Vec<u64> = self.reports.values().map(|report| report.covered).collect();
+        covered.sort_unstable_by(|left, right| right.cmp(left));
         let place = self.threshold.saturating_sub(1);
         covered.get(place).copied().unwrap_or_default()
     }
 
-    /// What t nodes say of one entry: a change, or `Some(None)` for no change. `None` if no t of them agree.
+    /// Returns what t nodes report for one entry: a change, or `Some(None)` for no change. Returns `None` if no t of
+    /// them agree.
     fn agreed(&self, index: u64) -> Option<Option<v1::Change>> {
-        let who = self.told.values().filter(|told| told.covered >= index);
-        let said: Vec<Option<&v1::Change>> = who.map(|told| told.changes.get(&index)).collect();
-        let by_t = |one: &&Option<&v1::Change>| said.iter().filter(|other| other == one).count() >= self.threshold;
-        said.iter().find(by_t).map(|change| change.cloned())
+        let reporters = self.reports.values().filter(|report| report.covered >= index);
+        let reported_changes: Vec<Option<&v1::Change>> = reporters.map(|report| report.changes.get(&index)).collect();
+        let has_quorum = |candidate: &&Option<&v1::Change>| reported_changes.iter().filter(|other| other == candidate).count() >= self.threshold;
+        reported_changes.iter().find(has_quorum).map(|change| change.cloned())
     }
 
     fn settle(&mut self, index: u64) {
         self.position = index;
-        for told in self.told.values_mut() {
-            told.changes = told.changes.split_off(&index.saturating_add(1));
+        for report in self.reports.values_mut() {
+            report.changes = report.changes.split_off(&index.saturating_add(1));
         }
     }
 
-    /// Which node reported what for an entry, for messages.
+    /// Describes what each node reported for an entry, for error messages.
     pub(crate) fn differing(&self, index: u64) -> Vec<String> {
-        let who = self.told.iter().filter(|(_, told)| told.covered >= index);
-        let said: BTreeSet<(u16, String)> = who
-            .map(|(node, told)| match told.changes.get(&index) {
+        let reporters = self.reports.iter().filter(|(_, report)| report.covered >= index);
+        let reported_changes: BTreeSet<(u16, String)> = reporters
+            .map(|(node, report)| match report.changes.get(&index) {
                 None => (*node, "nothing".to_owned()),
-                Some(change) => (*node, format!("a change at {}", crate::error::words(&change.path))),
+                Some(change) => (*node, format!("a change at {}", crate::error::sanitize(&change.path))),
             })
             .collect();
-        said.into_iter()
-            .map(|(node, what)| format!("node {node} reports {what} at log index {index}"))
+        reported_changes.into_iter()
+            .map(|(node, description)| format!("node {node} reports {description} at log index {index}"))
             .collect()
     }
 }
@@ -198,7 +200,7 @@ mod tests {
             .cloned()
             .collect();
         tally
-            .take(node, &all(), after, v1::WatchReply { changes, upto })
+            .record(node, &all(), after, v1::WatchReply { changes, upto })
             .unwrap();
     }
 
@@ -223,16 +225,16 @@ mod tests {
         ] {
             for first in 1..=3 {
                 let mut tally = tally();
-                let mut told = Vec::new();
+                let mut reported = Vec::new();
                 // Node 1 lies, and answers first, second or last.
                 for node in [1, 2, 3].into_iter().cycle().skip(first).take(3) {
                     let changes = if node == 1 { lie.clone() } else { vec![change(12, 1)] };
                     says(&mut tally, node, &changes, 15);
                     while let Step::Change(change) = tally.step() {
-                        told.push(change);
+                        reported.push(change);
                     }
                 }
-                assert_eq!((told, tally.position()), (vec![change(12, 1)], 15), "{lie:?}");
+                assert_eq!((reported, tally.position()), (vec![change(12, 1)], 15), "{lie:?}");
             }
         }
     }
@@ -255,7 +257,7 @@ mod tests {
         says(&mut tally, 2, &[], 15);
         assert_eq!(tally.step(), Step::Split(12));
         assert_eq!(tally.differing(12).len(), 2);
-        tally.forget();
+        tally.discard_unsettled();
         assert_eq!((tally.step(), tally.covered(1)), (Step::Wait, 10));
         says(&mut tally, 1, &[], 15);
         says(&mut tally, 2, &[], 15);
@@ -269,8 +271,8 @@ mod tests {
             upto,
             ..v1::WatchReply::default()
         };
-        tally.take(1, &all(), 12, reply(20)).unwrap();
-        tally.take(2, &all(), 12, reply(20)).unwrap();
+        tally.record(1, &all(), 12, reply(20)).unwrap();
+        tally.record(2, &all(), 12, reply(20)).unwrap();
         assert_eq!((tally.step(), tally.position()), (Step::Wait, 10));
         assert_eq!(tally.covered(1), 10, "what lies between was never told");
     }
@@ -284,7 +286,7 @@ mod tests {
         assert_eq!((tally.position(), tally.covered(3)), (30, 30));
         // An answer to an earlier request repeats changes that are settled.
         tally
-            .take(
+            .record(
                 3,
                 &all(),
                 10,
@@ -320,7 +322,7 @@ mod tests {
                 ..change(12, 1)
             }],
         ] {
-            let taken = tally().take(1, &folder, 10, v1::WatchReply { changes, upto: 15 });
+            let taken = tally().record(1, &folder, 10, v1::WatchReply { changes, upto: 15 });
             assert_eq!(taken, Err(Misdeed::NotAnAnswer));
         }
     }

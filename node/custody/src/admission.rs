@@ -1,7 +1,7 @@
-//! How a booted node is admitted (docs/contributing/design/boot-and-restore.md). It does not trust its disk, which may lack what the
-//! node once acknowledged or promised, so it asks every other node where the log stands. A node that answers accepts
-//! nothing more from the asker's earlier boots. A node is admitted once all others have answered, or t that take part
-//! themselves.
+//! Admits a node after it boots (docs/contributing/design/boot-and-restore.md). The node does not trust its disk, which
+//! may lack what the node once acknowledged or promised, so it asks every other node how far the log has advanced. A
+//! node that answers accepts nothing more from the asker's earlier boots. A node is admitted once all other nodes have
+//! answered, or t nodes that take part in consensus themselves.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,8 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// A boot, in the order in which one supersedes another: by counter, then by signing key. The key is drawn at the boot
-/// and serves as its nonce: two processes with the same boot counter have different keys.
+/// The identity of a boot. Boots supersede each other in this order: by counter, then by signing key. The key is
+/// generated at the boot and serves as its nonce, so two processes with the same boot counter have different keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BootId {
     /// The number of the boot.
@@ -22,7 +22,7 @@ pub struct BootId {
 }
 
 impl BootId {
-    /// The boot that a statement is about.
+    /// Returns the id of the boot that a statement is about.
     pub fn of(statement: &v1::BootKeys) -> Self {
         Self {
             counter: statement.boot_counter,
@@ -31,28 +31,30 @@ impl BootId {
     }
 }
 
-/// Where a node says that the log stands.
+/// A node's report of how far the replicated log has advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stand {
-    /// The highest term that it knows of.
+    /// The highest term that the node knows of.
     pub term: u64,
-    /// Term and index of the end of the furthest log that it knows of; `None` before the first entry.
+    /// The term and index of the last entry of the furthest log that the node knows of, or `None` before the first
+    /// entry.
     pub last: Option<(u64, u64)>,
-    /// Whether the node takes part itself, and its log or the asker's has got as far as others reported when it booted.
+    /// Whether the node takes part in consensus itself, and its log or the asker's has reached what other nodes
+    /// reported when it booted.
     pub admitted: bool,
 }
 
-/// Answers `asker`: signs `stand` and both boots' nonces with this boot's signing key.
+/// Builds the answer to `asker`, by signing `stand` and both boots' nonces with this boot's signing key.
 pub fn answer<E>(
     signer: &Signer,
-    own: &v1::BootKeys,
+    own_boot: &v1::BootKeys,
     asker: &v1::BootKeys,
     stand: &Stand,
     sign: impl FnOnce(&[u8]) -> Result<[u8; 64], E>,
 ) -> Result<v1::AdmissionAnswer, E> {
-    let signature = sign(&signed(signer, own, asker, stand))?;
+    let signature = sign(&signing_bytes(signer, own_boot, asker, stand))?;
     Ok(v1::AdmissionAnswer {
-        boot: Some(own.clone()),
+        boot: Some(own_boot.clone()),
         term: stand.term,
         last: stand.last.map(|(term, index)| v1::LogPlace { term, index }),
         admitted: stand.admitted,
@@ -61,20 +63,20 @@ pub fn answer<E>(
     })
 }
 
-fn signed(signer: &Signer, own: &v1::BootKeys, asker: &v1::BootKeys, stand: &Stand) -> Vec<u8> {
+fn signing_bytes(signer: &Signer, own_boot: &v1::BootKeys, asker: &v1::BootKeys, stand: &Stand) -> Vec<u8> {
     // The index fits: the statement was checked.
     let node = u16::try_from(asker.node).unwrap_or(u16::MAX);
     let asker = (node, asker.boot_counter, asker.signing_key.as_ref());
-    signer.admission(&own.signing_key, asker, stand.term, stand.last, stand.admitted)
+    signer.admission(&own_boot.signing_key, asker, stand.term, stand.last, stand.admitted)
 }
 
-/// Why an answer does not count.
+/// The reason why an admission answer is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadAnswer {
-    /// The boot statement in it is missing, wrong, or another node's.
+    /// The answer's boot statement is missing, invalid, or another node's.
     #[error("the answer carries no boot statement of the node that was asked")]
     Boot,
-    /// It claims a term further ahead than elections lead to.
+    /// The answer claims a higher term than elections can have reached.
     #[error("the answer claims a term that no elections lead to")]
     Term,
     /// The signature is not by that boot, or not for this one.
@@ -82,33 +84,33 @@ pub enum BadAnswer {
     Signature,
 }
 
-/// The answers that a booted node has so far.
+/// The admission of a booted node: the answers that it has collected so far.
 pub struct Admission {
-    own: v1::BootKeys,
+    own_boot: v1::BootKeys,
     threshold: usize,
-    heard: BTreeMap<u16, Option<Stand>>,
-    /// Nodes that operators have given up.
+    reports: BTreeMap<u16, Option<Stand>>,
+    /// The nodes that operators have declared lost.
     lost: BTreeSet<u16>,
 }
 
 impl Admission {
-    /// For the node and boot of the statement `own`.
-    pub fn new(roster: &Roster, own: v1::BootKeys) -> Self {
+    /// Starts the admission for the node and boot of the statement `own_boot`.
+    pub fn new(roster: &Roster, own_boot: v1::BootKeys) -> Self {
         let others = roster.nodes.iter().map(|node| node.index);
-        let heard = others
-            .filter(|node| u32::from(*node) != own.node)
+        let reports = others
+            .filter(|node| u32::from(*node) != own_boot.node)
             .map(|node| (node, None));
         Self {
             threshold: roster.threshold.into(),
-            heard: heard.collect(),
+            reports: reports.collect(),
             lost: BTreeSet::new(),
-            own,
+            own_boot,
         }
     }
 
-    /// Nodes that have not answered.
+    /// Returns the nodes that have not answered and are not declared lost.
     pub fn missing(&self) -> Vec<u16> {
-        let missing = self.heard.iter().filter(|(_, stand)| stand.is_none());
+        let missing = self.reports.iter().filter(|(_, stand)| stand.is_none());
         missing
             .map(|(node, _)| *node)
             .filter(|node| !self.lost.contains(node))
@@ -120,10 +122,11 @@ impl Admission {
         self.lost.extend(lost);
     }
 
-    /// Takes an answer of the node `from`, which the channel has authenticated; terms up to `term_max` are believed.
+    /// Verifies and records an answer of the node `from`, which the channel has authenticated. Terms up to `term_max`
+    /// are accepted.
     ///
     /// # Errors
-    /// [`BadAnswer`]; nothing was taken.
+    /// [`BadAnswer`]; nothing was recorded.
     pub fn take(
         &mut self,
         from: u16,
@@ -135,7 +138,7 @@ impl Admission {
         let statement = answer.boot.as_ref().ok_or(BadAnswer::Boot)?;
         let (node, boot) = check_boot(roster, provider, statement).ok_or(BadAnswer::Boot)?;
         let slot = self
-            .heard
+            .reports
             .get_mut(&from)
             .filter(|_| node == from)
             .ok_or(BadAnswer::Boot)?;
@@ -150,7 +153,7 @@ impl Admission {
             admitted: answer.admitted,
         };
         let signature = answer.signature.as_ref().try_into().map_err(|_| BadAnswer::Signature)?;
-        let message = signed(&signer, statement, &self.own, &stand);
+        let message = signing_bytes(&signer, statement, &self.own_boot, &stand);
         let checked = provider.p256(&boot.signing_key, &message, &signature);
         #[cfg(feature = "sabotage")]
         let checked = checked.or(if symbolon_sabotage::Bug::AnswerToAnyBoot.on() {
@@ -162,32 +165,33 @@ impl Admission {
         if stand.term > term_max || stand.last.is_some_and(|(term, _)| term > stand.term) {
             return Err(BadAnswer::Term);
         }
-        let before = slot.unwrap_or_default();
+        let previous = slot.unwrap_or_default();
         *slot = Some(Stand {
-            term: stand.term.max(before.term),
-            last: stand.last.max(before.last),
+            term: stand.term.max(previous.term),
+            last: stand.last.max(previous.last),
             admitted: stand.admitted,
         });
         Ok(())
     }
 
-    /// The furthest that the others report, once enough have answered: all others, or t of those that take part.
+    /// Returns the furthest term and entry that other nodes report, once enough have answered: all of them, or t of
+    /// those that take part in consensus.
     ///
-    /// Why that is enough: anything that this node acknowledged or promised before it booted counted only together with
-    /// t − 1 others, and any t of the n − 1 = t + (t − 2) others include one of those.
+    /// That is enough because anything that this node acknowledged or promised before it booted counted only together
+    /// with t − 1 other nodes, and any t of the n − 1 = t + (t − 2) other nodes include one of those.
     pub fn verdict(&self) -> Option<Stand> {
-        let stands = self.heard.values().flatten();
+        let stands = self.reports.values().flatten();
         let taking_part = stands.clone().filter(|stand| stand.admitted).count();
-        let enough = self.threshold;
+        let needed = self.threshold;
         #[cfg(feature = "sabotage")]
-        let enough = if symbolon_sabotage::Bug::OneAnswerIsEnough.on() {
+        let needed = if symbolon_sabotage::Bug::OneAnswerIsEnough.on() {
             1
         } else {
-            enough
+            needed
         };
-        // Even if operators have given nodes up, t nodes must know of one another.
-        let few = stands.clone().count() + 1 < self.threshold;
-        if few || !self.missing().is_empty() && taking_part < enough {
+        // Even if operators have declared nodes lost, t nodes must know of one another.
+        let is_too_few = stands.clone().count() + 1 < self.threshold;
+        if is_too_few || !self.missing().is_empty() && taking_part < needed {
             return None;
         }
         let furthest = stands.fold(Stand::default(), |furthest, stand| Stand {

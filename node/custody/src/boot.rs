@@ -1,4 +1,5 @@
-//! Boot keys (docs/specs/release.md): made in memory at each boot, and certified by the identity key in the token.
+//! Boot keys (docs/specs/release.md), which are generated in memory at each boot and certified by the identity key in
+//! the HSM token.
 
 use bytes::Bytes;
 use symbolon_crypto::sign::{Ed25519VerifyingKey, VerifyingKey};
@@ -9,16 +10,16 @@ use symbolon_wire::v1;
 /// The public halves of a boot's keys.
 #[derive(Debug, Clone, Copy)]
 pub struct PublicKeys<'a> {
-    /// Signs heads, ticks, confirmations and reply roots.
+    /// The key that signs heads, ticks, confirmations and reply roots.
     pub signing: &'a VerifyingKey,
-    /// The connections' key.
+    /// The TLS key of the boot's connections.
     pub tls: &'a VerifyingKey,
-    /// Signs checkpoints and cosignatures.
+    /// The key that signs checkpoints and cosignatures.
     pub checkpoint: &'a Ed25519VerifyingKey,
 }
 
-/// Makes the boot statement. `identity` signs with the token, `signing` with this boot's signing key; an error of the
-/// token is returned unchanged.
+/// Builds the boot statement. `identity` signs with the HSM token, and `signing` with this boot's signing key. An error
+/// of the HSM token is returned unchanged.
 pub fn statement<E>(
     signer: &Signer,
     roster: &Roster,

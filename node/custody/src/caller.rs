@@ -1,23 +1,23 @@
-//! Who asks, and through what. Looked up for each decision, in the state that it is based on: an open connection does not
-//! outlive a revocation.
+//! Identifies the principal behind a request, and the key that it used. The caller is looked up for each decision, in
+//! the state that the decision is based on, so that an open connection does not outlive a revocation.
 
 use crate::gate::{Scene, later_clock};
 use crate::login::Login;
 use symbolon_crypto::Hash;
 use symbolon_state::{Fault, Subject, query};
 
-/// A live principal that has proved who it is.
+/// An active principal that has proved its identity.
 #[derive(Debug, Clone)]
 pub struct Caller {
     /// The principal.
     pub subject: Subject,
-    /// The fingerprint of the key that its connection showed.
+    /// The fingerprint of the key with which the connection was authenticated.
     pub through: Hash,
 }
 
 impl Caller {
-    /// The principal behind a connection that showed `client_key`, and perhaps a token; `None` for a stranger. What has
-    /// expired by either clock has expired.
+    /// Returns the principal behind a connection that presented `client_key`, and perhaps an OIDC token. Returns `None`
+    /// for an unregistered client. Anything that has expired by either clock counts as expired.
     ///
     /// # Errors
     /// [`Fault`].

@@ -1,7 +1,7 @@
-//! Compares what the nodes say their logs are (docs/contributing/design/divergence.md). Two different heads of one node at one index
-//! prove that it equivocates: it is excluded. A node continues while t nodes, including itself, agree with its log up
-//! to an index. If it is contradicted there and fewer agree, it freezes. So two honest nodes that differ never both
-//! continue.
+//! Detects divergence by comparing the signed heads of the nodes' logs (docs/contributing/design/divergence.md). Two
+//! different heads of one node at one index prove that it equivocates, and it is excluded. A node continues while t
+//! nodes, including itself, agree with its log up to an index. If it is contradicted there and fewer agree, it freezes.
+//! So two honest nodes that differ never both continue.
 //!
 //! A head covers the whole log before it, so a node that agrees at a later index agrees at every earlier one. A frozen
 //! node asks the others for their heads where it is contradicted and where its log ends, and continues once t agree.
@@ -14,20 +14,21 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// Kept heads of each node, for comparison; at four a second, they cover more than a minute.
+/// The number of heads that are kept of each node for comparison. At four a second, they cover more than a minute.
 const HEADS_PER_NODE: usize = 512;
 
-/// Kept heads of replaced states. Each round of telling adds at most one, so each is told this many times.
-const LEFT_MAX: usize = 4;
+/// The number of heads that are kept of replaced states. Each round of announcements adds at most one, so each is
+/// announced this many times.
+const REPLACED_HEADS_MAX: usize = 4;
 
-/// The result of taking a head, received or own.
+/// The result of recording a head, whether it was received or is this node's own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     /// Nothing new.
     Nothing,
-    /// This node signed two heads at one index; both are evidence.
+    /// A node signed two different heads at one index. Both are evidence.
     Equivocation {
-        /// The node.
+        /// The node that equivocated.
         node: u16,
         /// The head that it signed first.
         first: v1::Head,
@@ -37,7 +38,7 @@ pub enum Finding {
     /// This node's log is contradicted at an index where fewer than t heads agree with it: it must freeze, and ask the
     /// others.
     Freeze {
-        /// The index.
+        /// The log index at which this node is contradicted.
         index: u64,
         /// The nodes that contradict it.
         against: Vec<u16>,
@@ -46,7 +47,7 @@ pub enum Finding {
     Outvoted {
         /// The other node.
         node: u16,
-        /// The index.
+        /// The log index at which the two logs differ.
         index: u64,
     },
 }
@@ -54,7 +55,7 @@ pub enum Finding {
 /// A head, and the statement of the boot that signed it: a node that has not seen that boot needs it to check the head.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeadAnnouncement {
-    /// The head.
+    /// The signed head of a node's log.
     pub head: v1::Head,
     /// The boot statement, if this node has it; it may know the key from the log alone.
     pub boot: Option<Arc<v1::BootKeys>>,
@@ -66,44 +67,48 @@ impl From<v1::Head> for HeadAnnouncement {
     }
 }
 
-/// A head, and whether it has been compared with this node's chain after the last change of which heads count.
+/// A stored head, and whether it has been compared with this node's chain since the set of heads that count last
+/// changed.
 struct StoredHead {
-    told: HeadAnnouncement,
+    announcement: HeadAnnouncement,
     compared: bool,
 }
 
-/// Received and own heads, compared.
+/// The signed heads of all nodes, including this one, and the results of comparing them with this node's log.
 pub struct Heads {
     own: u16,
     threshold: usize,
+    /// The recent heads, by node and log index.
     signed: BTreeMap<u16, BTreeMap<u64, StoredHead>>,
+    /// The nodes that were caught equivocating, each with its two contradicting heads.
     excluded: BTreeMap<u16, (HeadAnnouncement, HeadAnnouncement)>,
     /// Indices where this node is contradicted and fewer than t nodes agree with it.
     contested: BTreeSet<u64>,
-    /// How far each node's log equals this one's: the index of its furthest equal head. Nodes that differ anywhere are
-    /// not here.
+    /// For each node, the index of its furthest head that equals this node's log. Nodes that differ anywhere are not
+    /// listed.
     agreed: BTreeMap<u16, u64>,
-    /// Nodes whose log differs from this one's, and the index of the head that showed it first. Chains that differ once
-    /// differ ever after, so their other heads say nothing new.
+    /// The nodes whose log differs from this node's, each with the index of the head that first showed it. Chains that
+    /// differ once differ from then on, so their other heads say nothing new.
     differing: BTreeMap<u16, u64>,
     /// Nodes whose log differs from the one on which t nodes, including this one, agree.
     outvoted: BTreeSet<u16>,
     /// The end of this node's state, if a snapshot is to replace it.
-    replaced: Option<Replaced>,
+    replaced: Option<PendingReplacement>,
     /// This node's latest heads at the ends of replaced states.
     left: BTreeMap<u64, v1::Head>,
 }
 
-struct Replaced {
+/// The end of a state that a snapshot is to replace, and the progress of checking that it may.
+struct PendingReplacement {
     index: u64,
-    /// Nodes that keep no chain value there.
+    /// The nodes that keep no chain value at `index`.
     unkept: BTreeSet<u16>,
     /// Whether the state is known to be replaceable.
     settled: bool,
 }
 
 impl Heads {
-    /// For the node `own`, with threshold t.
+    /// Creates an empty set of heads for the node `own`, with threshold t.
     pub fn new(own: u16, threshold: u16) -> Self {
         Self {
             own,
@@ -119,15 +124,16 @@ impl Heads {
         }
     }
 
-    /// Whether a snapshot may replace this node's state, which ends at `index`. First, t nodes, including this one,
-    /// must agree with its log up to there, and this node must have signed its head there, to tell the others: a head
-    /// that it signs afterwards says nothing about the log before the snapshot. Until then, the others are asked.
+    /// Returns whether a snapshot may replace this node's state, which ends at `index`. First, t nodes, including this
+    /// one, must agree with its log up to there, and this node must have signed its head there, to announce it to the
+    /// others. A head that it signs afterwards says nothing about the log before the snapshot. Until then, the other
+    /// nodes are asked.
     ///
-    /// Chain values are not kept for ever. If t others, one of whom is honest, agree or keep none, and nobody
-    /// contradicts, there is no better evidence to wait for.
+    /// Chain values are not kept forever. If t other nodes, one of which is honest, agree or keep no chain value, and
+    /// no node contradicts, there is no better evidence to wait for.
     pub fn replaceable(&mut self, index: u64) -> bool {
-        let known = self.replaced.take().filter(|replaced| replaced.index == index);
-        let replaced = self.replaced.insert(known.unwrap_or_else(|| Replaced {
+        let pending = self.replaced.take().filter(|replaced| replaced.index == index);
+        let replaced = self.replaced.insert(pending.unwrap_or_else(|| PendingReplacement {
             index,
             unkept: BTreeSet::new(),
             settled: false,
@@ -140,26 +146,26 @@ impl Heads {
         replaced.settled
     }
 
-    /// The index at which this node's head must be signed for [`Self::leave`].
+    /// Returns the index at which this node still has to sign its head for [`Self::leave`], if there is one.
     pub fn unsigned(&self) -> Option<u64> {
         let replaced = self.replaced.as_ref()?;
         Some(replaced.index).filter(|index| !self.left.contains_key(index))
     }
 
-    /// Keeps this node's head at the end of a state that is to be replaced, to be told with later heads.
+    /// Stores this node's head at the end of a state that is to be replaced, so that it is announced with later heads.
     pub fn leave(&mut self, head: v1::Head) {
         self.left.insert(head.index, head);
-        while self.left.len() > LEFT_MAX {
+        while self.left.len() > REPLACED_HEADS_MAX {
             self.left.pop_first();
         }
     }
 
-    /// This node's heads at the ends of states that were replaced, or are to be.
+    /// Returns this node's heads at the ends of states that were replaced, or are to be replaced.
     pub fn left(&self) -> impl Iterator<Item = &v1::Head> {
         self.left.values()
     }
 
-    /// Notes that node `from`, asked for its heads at [`Self::asks`], keeps no chain value at these indices.
+    /// Records that node `from`, when asked for its heads at [`Self::asks`], keeps no chain value at these indices.
     pub fn unkept(&mut self, from: u16, indices: &[u64]) {
         if self.is_excluded(from) {
             return;
@@ -171,73 +177,75 @@ impl Heads {
         }
     }
 
-    /// Indices at which the other nodes' heads are needed: where this node is contradicted, and where its state is to
-    /// be replaced.
+    /// Returns the indices at which the other nodes' heads are needed: where this node is contradicted, and where its
+    /// state is to be replaced.
     pub fn asks(&self) -> BTreeSet<u64> {
         let replaced = self.replaced.as_ref().filter(|replaced| !replaced.settled);
         let replaced = replaced.map(|replaced| replaced.index);
         self.contested.iter().copied().chain(replaced).collect()
     }
 
-    /// Nodes caught equivocating; their connections are dropped and their heads no longer count.
+    /// Returns the nodes that were caught equivocating. Their connections are closed and their heads no longer count.
     pub fn excluded(&self) -> impl Iterator<Item = u16> {
         self.excluded.keys().copied()
     }
 
-    /// Whether `node` was caught equivocating.
+    /// Returns whether `node` was caught equivocating.
     pub fn is_excluded(&self, node: u16) -> bool {
         self.excluded.contains_key(&node)
     }
 
-    /// Nodes that this one neither follows nor votes for: their log is not the one that t nodes agree on.
+    /// Returns the nodes that this node neither follows nor votes for, because their log is not the one that t nodes
+    /// agree on.
     pub fn outvoted(&self) -> impl Iterator<Item = u16> {
         self.outvoted.iter().copied()
     }
 
-    /// Whether `node` is one of [`Heads::outvoted`].
+    /// Returns whether `node` is one of [`Heads::outvoted`].
     pub fn is_outvoted(&self, node: u16) -> bool {
         self.outvoted.contains(&node)
     }
 
-    /// Indices where this node is contradicted and fewer than t heads support it: while there are any, it is frozen.
+    /// Returns the indices where this node is contradicted and fewer than t heads support it. While there are any, the
+    /// node is frozen.
     pub fn contested(&self) -> impl Iterator<Item = u64> {
         self.contested.iter().copied()
     }
 
-    /// Takes a head whose signature [`check`] has accepted. `own_chain` gives this node's chain value at an index, if it
-    /// has applied that far and still keeps it.
-    pub fn take(&mut self, told: impl Into<HeadAnnouncement>, own_chain: impl Fn(u64) -> Option<Hash>) -> Finding {
-        let told = told.into();
-        let Ok(node) = u16::try_from(told.head.node) else {
+    /// Records a head whose signature [`check`] has accepted, and compares it. `own_chain` returns this node's chain
+    /// value at an index, if the node has applied that far and still keeps the value.
+    pub fn take(&mut self, received: impl Into<HeadAnnouncement>, own_chain: impl Fn(u64) -> Option<Hash>) -> Finding {
+        let received = received.into();
+        let Ok(node) = u16::try_from(received.head.node) else {
             return Finding::Nothing;
         };
         if self.is_excluded(node) {
             return Finding::Nothing;
         }
-        let index = told.head.index;
-        let kept = self.signed.entry(node).or_default();
-        if let Some(StoredHead { told: first, .. }) = kept.get(&index) {
-            let same = first.head.chain == told.head.chain;
+        let index = received.head.index;
+        let node_heads = self.signed.entry(node).or_default();
+        if let Some(StoredHead { announcement: first, .. }) = node_heads.get(&index) {
+            let same = first.head.chain == received.head.chain;
             #[cfg(feature = "sabotage")]
             let same = same || symbolon_sabotage::Bug::EquivocationIgnored.on();
             if same {
                 return Finding::Nothing;
             }
             let first = first.clone();
-            let found = Finding::Equivocation {
+            let finding = Finding::Equivocation {
                 node,
                 first: first.head.clone(),
-                second: told.head.clone(),
+                second: received.head.clone(),
             };
-            self.exclude(node, first, told);
-            return found;
+            self.exclude(node, first, received);
+            return finding;
         }
-        kept.insert(index, StoredHead { told, compared: false });
-        if kept.len() > HEADS_PER_NODE {
+        node_heads.insert(index, StoredHead { announcement: received, compared: false });
+        if node_heads.len() > HEADS_PER_NODE {
             // Keep the heads that show that the logs differ, or that they agree.
-            let shows = [self.differing.get(&node), self.agreed.get(&node)];
-            let oldest = kept.keys().find(|index| !shows.contains(&Some(*index))).copied();
-            oldest.map(|oldest| kept.remove(&oldest));
+            let evidence_indices = [self.differing.get(&node), self.agreed.get(&node)];
+            let oldest = node_heads.keys().find(|index| !evidence_indices.contains(&Some(*index))).copied();
+            oldest.map(|oldest| node_heads.remove(&oldest));
         }
         match own_chain(index) {
             Some(own) => self.compare(index, &own),
@@ -261,8 +269,8 @@ impl Heads {
     /// Marks all heads to be compared again, because a node that helped to outvote others may no longer count.
     fn compare_again(&mut self) {
         self.outvoted.clear();
-        for kept in self.signed.values_mut().flat_map(BTreeMap::values_mut) {
-            kept.compared = false;
+        for stored in self.signed.values_mut().flat_map(BTreeMap::values_mut) {
+            stored.compared = false;
         }
     }
 
@@ -271,12 +279,12 @@ impl Heads {
     pub fn compare(&mut self, index: u64, own: &Hash) -> Finding {
         let mut against = Vec::new();
         for (node, heads) in &mut self.signed {
-            let Some(kept) = heads.get_mut(&index) else { continue };
-            kept.compared = true;
+            let Some(stored) = heads.get_mut(&index) else { continue };
+            stored.compared = true;
             if *node == self.own || self.differing.get(node).is_some_and(|first| *first != index) {
                 continue;
             }
-            if kept.told.head.chain == own.as_slice() {
+            if stored.announcement.head.chain == own.as_slice() {
                 let upto = self.agreed.entry(*node).or_default();
                 *upto = index.max(*upto);
             } else {
@@ -292,11 +300,11 @@ impl Heads {
         if supported {
             self.compare_again();
         }
-        let further_on = self.agreed.values().filter(|upto| **upto >= index).count();
-        let few = 1 + further_on < self.threshold;
+        let supporters = self.agreed.values().filter(|upto| **upto >= index).count();
+        let is_too_few = 1 + supporters < self.threshold;
         #[cfg(feature = "sabotage")]
-        let few = few && !symbolon_sabotage::Bug::ContradictionIgnored.on();
-        if few {
+        let is_too_few = is_too_few && !symbolon_sabotage::Bug::ContradictionIgnored.on();
+        if is_too_few {
             self.contested.insert(index);
             return Finding::Freeze { index, against };
         }
@@ -305,14 +313,14 @@ impl Heads {
         Finding::Outvoted { node: first, index }
     }
 
-    /// Indices up to `applied` at which heads wait to be compared: they came before this node had applied that far, or
-    /// a node was excluded meanwhile. Each is returned once, so that an index without a chain value costs one lookup;
-    /// contested ones are returned every time.
+    /// Returns the indices up to `applied` at which heads wait to be compared, because they arrived before this node
+    /// had applied that far, or a node was excluded meanwhile. Each index is returned once, so that an index without a
+    /// chain value costs one lookup. Contested indices are returned every time.
     pub fn waiting(&mut self, applied: u64) -> Vec<u64> {
         let mut indices = self.contested.clone();
         for heads in self.signed.values_mut() {
-            for (index, kept) in heads.range_mut(..=applied) {
-                if !std::mem::replace(&mut kept.compared, true) {
+            for (index, stored) in heads.range_mut(..=applied) {
+                if !std::mem::replace(&mut stored.compared, true) {
                     indices.insert(*index);
                 }
             }
@@ -320,29 +328,30 @@ impl Heads {
         indices.into_iter().collect()
     }
 
-    /// The heads to pass on. Of each node: the newest; the newest that this node has reached, so that one far ahead
-    /// does not hide it; the one that supports this node; and those where this node is contested or its state was
-    /// replaced. Of excluded nodes: the evidence.
+    /// Returns the heads to pass on to other nodes. For each node, these are its newest head, the newest that this node
+    /// has reached (so that a head far ahead does not hide it), the head that supports this node, and the heads where
+    /// this node is contested or its state was replaced. For an excluded node, they are the two heads that are the
+    /// evidence.
     pub fn newest(&self) -> Vec<HeadAnnouncement> {
-        let named: BTreeSet<u64> = self.contested.iter().chain(self.left.keys()).copied().collect();
+        let required_indices: BTreeSet<u64> = self.contested.iter().chain(self.left.keys()).copied().collect();
         let newest = self.signed.iter().flat_map(|(node, heads)| {
-            let reached = heads.iter().rev().find(|(_, kept)| kept.compared);
+            let reached = heads.iter().rev().find(|(_, stored)| stored.compared);
             let ahead = heads.iter().next_back();
-            let furthest = [reached, ahead].map(|one| one.map(|(index, _)| *index));
-            let supports = self.agreed.get(node).copied();
-            let told: BTreeSet<u64> = furthest.into_iter().flatten().chain(supports).collect();
-            let told = told.union(&named).filter_map(|index| heads.get(index));
-            told.collect::<Vec<_>>()
+            let furthest = [reached, ahead].map(|entry| entry.map(|(index, _)| *index));
+            let supporting_index = self.agreed.get(node).copied();
+            let selected: BTreeSet<u64> = furthest.into_iter().flatten().chain(supporting_index).collect();
+            let selected = selected.union(&required_indices).filter_map(|index| heads.get(index));
+            selected.collect::<Vec<_>>()
         });
         let evidence = self
             .excluded
             .values()
             .flat_map(|(first, second)| [first.clone(), second.clone()]);
-        newest.map(|kept| kept.told.clone()).chain(evidence).collect()
+        newest.map(|stored| stored.announcement.clone()).chain(evidence).collect()
     }
 }
 
-/// Whether `head` is signed by `key`, the signing key of that node's boot.
+/// Returns whether `head` is signed by `key`, the signing key of that node's boot.
 pub fn check(head: &v1::Head, signer: &Signer, key: &VerifyingKey, verify: &dyn Verify) -> bool {
     let (Ok(chain), Ok(signature)) = (
         Hash::try_from(head.chain.as_ref()),

@@ -1,5 +1,5 @@
-//! A node's own fragments. Each is opened and checked once, outside the path of requests, kept under the epoch storage
-//! key, and opened again only for a [`ReleaseGrant`].
+//! A node's own fragments. Each is opened and checked once, outside the request path, and then stored encrypted under
+//! the epoch storage key. It is opened again only for a [`ReleaseGrant`].
 
 use crate::gate::ReleaseGrant;
 use bytes::Bytes;
@@ -16,28 +16,29 @@ use symbolon_state::{Fault, dealing_of, place};
 use symbolon_wire::epochs::{Epoch, Epochs};
 use symbolon_wire::reply::ReleasedFragment;
 
-/// Cached shared secrets of sealing sessions: each session costs one decapsulation, not each dealing.
-const SESSIONS_KEPT: usize = 4_096;
+/// The maximum number of cached shared secrets of sealing sessions. With the cache, a decapsulation is needed per
+/// session, not per dealing.
+const CACHED_SESSIONS_MAX: usize = 4_096;
 
 /// The result of checking a sealed fragment.
 #[derive(Debug)]
 pub enum Checked {
-    /// The fragment is good, and sealed again under the epoch storage key, to be kept.
+    /// The fragment is valid, and was sealed again under the epoch storage key for storage.
     Good {
-        /// The own fragment at rest, 80 bytes.
+        /// This node's fragment in its stored form, 80 bytes.
         at_rest: SealedFragment,
     },
     /// The fragment cannot be used. Its key is revealed, never the session's secret, so that every node can open it.
     Complaint {
-        /// K_i.
+        /// The key K_i under which the fragment was sealed.
         fragment_key: Secret<32>,
     },
 }
 
-/// The node holds no fragment that it may release.
+/// The error for when the node holds no fragment that it may release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoValidFragment {
-    /// The fragment on disk does not open: it is of another epoch or dealing, or damaged.
+    /// The fragment on disk cannot be decrypted: it belongs to another epoch or dealing, or is damaged.
     #[error("the own fragment on disk does not open")]
     DoesNotOpen,
 }
@@ -45,9 +46,9 @@ pub enum NoValidFragment {
 /// A fragment on its way to the client, and the hash that represents it in the signed reply.
 #[derive(Debug)]
 pub struct Released {
-    /// s_i ‖ γ_i.
+    /// The plaintext fragment, s_i ‖ γ_i.
     pub fragment: ReleasedFragment,
-    /// SHA-256 of it.
+    /// The SHA-256 hash of the fragment.
     pub hash: Hash,
 }
 
@@ -60,7 +61,7 @@ impl Released {
     }
 }
 
-/// One node's part in the dealings of one epoch.
+/// A node as the holder of fragments, with the keys to check, store and release its fragments in one epoch.
 pub struct Holder {
     epochs: Arc<Epochs>,
     node: u16,
@@ -70,25 +71,26 @@ pub struct Holder {
     sessions: Mutex<HashMap<Hash, Secret<32>>>,
 }
 
-/// The keys from the node's token do not match its place in the roster.
+/// The error for keys from the node's HSM token that do not match its entry in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HolderError {
     /// The roster has no such node.
     #[error("the roster has no node {node}")]
     NotInRoster {
-        /// The index.
+        /// The node's index.
         node: u16,
     },
     /// The sealing seed does not match the public key in the roster.
     #[error("the sealing key of node {node} is not the one in the roster")]
     OtherSealingKey {
-        /// The index.
+        /// The node's index.
         node: u16,
     },
 }
 
 impl Holder {
-    /// From the epoch storage key E_e and the sealing seed of the epoch, both unwrapped by the token.
+    /// Creates a holder from the epoch storage key E_e and the sealing seed of the epoch, both unwrapped by the HSM
+    /// token.
     pub fn new(
         epochs: Arc<Epochs>,
         node: u16,
@@ -96,10 +98,10 @@ impl Holder {
         seed: &Secret<32>,
         provider: Arc<dyn Provider>,
     ) -> Result<Self, HolderError> {
-        let not_in = HolderError::NotInRoster { node };
+        let not_in_roster = HolderError::NotInRoster { node };
         let sealing = SealingKeyPair::from_seed(seed);
-        let stated = &epochs.newest().roster.node(node).ok_or(not_in)?.sealing_key;
-        if stated.as_ref() != sealing.public_key().to_bytes().as_slice() {
+        let roster_key = &epochs.newest().roster.node(node).ok_or(not_in_roster)?.sealing_key;
+        if roster_key.as_ref() != sealing.public_key().to_bytes().as_slice() {
             return Err(HolderError::OtherSealingKey { node });
         }
         Ok(Self {
@@ -112,17 +114,18 @@ impl Holder {
         })
     }
 
-    /// This node's index.
+    /// Returns this node's index.
     pub fn node(&self) -> u16 {
         self.node
     }
 
-    /// Its place among the holders of an epoch, from 0: its own, or that of the node whose seat it took.
+    /// Returns this node's position among the holders of an epoch, from 0: its own, or that of the node whose seat it
+    /// took.
     pub fn place(&self, epoch: u64) -> Option<usize> {
         place(&self.epochs, epoch, self.node)
     }
 
-    /// The epoch of a stored dealing, and the point at which this node holds its fragment.
+    /// Returns the epoch of a stored dealing, and the point at which this node holds its fragment.
     pub(crate) fn epoch_of(&self, record: &VersionRecord) -> Result<(&Epoch, u16), Fault> {
         let epoch = self.epochs.get(record.epoch);
         let epoch = epoch.filter(|epoch| record.roster_hash == epoch.roster.hash.as_slice());
@@ -144,14 +147,14 @@ impl Holder {
         self.provider.as_ref()
     }
 
-    /// The capability to verify: opens and checks this node's fragment of a dealing. `session` is needed unless its
-    /// secret is cached; without either, the answer is `None`.
+    /// Opens and checks this node's fragment of a dealing. This is the *verify* capability. `session` is needed unless
+    /// its secret is cached. Without either, it returns `None`.
     pub fn check(&self, record: &VersionRecord, session: Option<&SessionRecord>) -> Result<Option<Checked>, Fault> {
         let broken = Fault::Broken {
             rule: "a stored dealing was checked when it was written",
         };
         let (epoch, point) = self.epoch_of(record)?;
-        // What was sealed to the node before opens only there.
+        // A fragment that was sealed to this node's predecessor can be opened only by that node.
         let Some(place) = epoch.roster.position(self.node).filter(|_| point == self.node) else {
             return Ok(None);
         };
@@ -186,15 +189,15 @@ impl Holder {
         }))
     }
 
-    /// The capability to release: opens the own fragment at rest, once, for a grant.
+    /// Decrypts this node's stored fragment, once, for a grant. This is the *release* capability.
     pub fn release(&self, grant: ReleaseGrant, at_rest: &Bytes) -> Result<Released, NoValidFragment> {
         self.open(grant.record(), at_rest).map(Released::of)
     }
 
-    /// Whether the own fragment at rest opens. The fragment is not returned.
+    /// Checks that this node's stored fragment can be decrypted. The fragment is not returned.
     ///
     /// # Errors
-    /// [`NoValidFragment`] if it does not.
+    /// [`NoValidFragment`] if it cannot.
     pub fn try_open(&self, record: &VersionRecord, at_rest: &Bytes) -> Result<(), NoValidFragment> {
         self.open(record, at_rest).map(drop)
     }
@@ -217,7 +220,7 @@ impl Holder {
         if !sessions.contains_key(id) {
             let Some(session) = session else { return Ok(None) };
             let shared = self.sealing.decapsulate(&self.own_ciphertext(id, session, place)?);
-            if sessions.len() >= SESSIONS_KEPT {
+            if sessions.len() >= CACHED_SESSIONS_MAX {
                 sessions.clear();
             }
             sessions.insert(*id, shared);
@@ -225,8 +228,8 @@ impl Holder {
         Ok(sessions.get(id).map(|shared| fragment_key(shared, id, dd, self.node)))
     }
 
-    /// This node's part of the session. Fails if the session has another id: with the wrong secret every fragment would
-    /// look bad, and that secret would be cached.
+    /// Returns this node's ciphertext in the session. Fails if the session has another id, because with the wrong
+    /// secret every fragment would look bad, and that secret would be cached.
     fn own_ciphertext(
         &self,
         id: &Hash,
@@ -248,10 +251,10 @@ impl Holder {
             epoch: session.epoch,
             roster_hash: epoch.roster.hash,
         };
-        let other = session_id(&scope, &ciphertexts) != *id;
+        let has_other_id = session_id(&scope, &ciphertexts) != *id;
         #[cfg(feature = "sabotage")]
-        let other = other && !symbolon_sabotage::Bug::SessionUnnamed.on();
-        if other {
+        let has_other_id = has_other_id && !symbolon_sabotage::Bug::SessionUnnamed.on();
+        if has_other_id {
             return Err(broken);
         }
         ciphertexts.get(place).copied().ok_or(broken)
@@ -270,7 +273,7 @@ impl std::fmt::Debug for Holder {
     }
 }
 
-/// sctx and dd of a stored dealing.
+/// Returns the two digests of a stored dealing: sctx (the sharing context) and dd (the dealing digest).
 pub(crate) fn digests(record: &VersionRecord) -> Result<(Hash, Hash), NoValidFragment> {
     let digest = |bytes: &Bytes| Hash::try_from(bytes.as_ref()).map_err(|_| NoValidFragment::DoesNotOpen);
     Ok((digest(&record.sctx)?, digest(&record.dd)?))

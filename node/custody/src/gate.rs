@@ -25,12 +25,14 @@ use symbolon_wire::rights::{ALERT, EXTENSION_MARK, MISSING_MAX, RENEWAL_MARK, ha
 use symbolon_wire::v1::AuditLeaf;
 use symbolon_wire::{Code, audit};
 
-/// A node releases nothing while its clock is further than this from the time that t clocks show, ms.
+/// The maximum clock skew, in ms. A node releases nothing while its clock is further than this from the time that t
+/// nodes' clocks show.
 pub const CLOCKS_APART_MS_MAX: u64 = 60_000;
 
-/// Longest text from the client in a leaf, bytes; the rest is cut.
+/// The maximum length of a text from the client in an audit leaf, in bytes. The rest is truncated.
 const TEXT_BYTES_MAX: usize = 2 * symbolon_wire::limits::TEXT_BYTES_MAX;
-/// Longest list of deciding policies in a leaf, bytes. If more policies permit a request, the rest are only counted.
+/// The maximum length of the list of deciding policies in an audit leaf, in bytes. If more policies permit a request,
+/// the rest are only counted.
 const POLICIES_BYTES_MAX: usize = 3 * 1024;
 // Two texts, a SPIFFE ID, the policies, a job's claims and the other fields must fit into a leaf that can be read again.
 const _: () = assert!(
@@ -44,11 +46,11 @@ pub trait AuditLog {
     fn append(&self, leaves: Vec<Bytes>) -> impl Future<Output = Result<u64, AuditFailed>> + Send;
 }
 
-/// The decision could not be recorded, so nothing is released.
+/// The error for a decision that could not be recorded. Nothing is released in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the audit log does not take the record: {reason}")]
 pub struct AuditFailed {
-    /// What storage says.
+    /// The error message from storage.
     pub reason: String,
 }
 
@@ -57,7 +59,7 @@ pub struct AuditFailed {
 pub struct Asker<'a> {
     /// The key with which the client authenticated the connection.
     pub client_key: &'a Hash,
-    /// The token that it showed there, if it did.
+    /// The login from the OIDC token that the client presented on the connection, if any.
     pub login: Option<&'a Login>,
     /// The address that the request comes from.
     pub source: IpAddr,
@@ -67,16 +69,16 @@ pub struct Asker<'a> {
     pub request_hash: &'a Hash,
     /// The purpose that the client states.
     pub purpose: &'a str,
-    /// How many different secrets its key has asked this node for in this hour.
+    /// The number of different secrets that this key has requested from this node in this hour.
     pub secrets: u32,
 }
 
-/// What a decision is based on, besides the request.
+/// The node's context for a decision: its clocks, and the state and policies at one log index.
 #[derive(Clone, Copy)]
 pub struct Scene<'a> {
-    /// This node.
+    /// This node's index.
     pub node: u16,
-    /// The number of its boot.
+    /// The counter of this node's current boot.
     pub boot_counter: u64,
     /// 16 random bytes for the audit leaf.
     pub salt: [u8; 16],
@@ -84,8 +86,8 @@ pub struct Scene<'a> {
     pub local_time_ms: u64,
     /// Log time at the state index.
     pub log_time_ms: u64,
-    /// The time that t nodes' clocks show together, by the newest readings in the log. Log time is ahead of it after clocks
-    /// were ahead, because it never goes back.
+    /// The time that t nodes' clocks show together, according to the newest readings in the log. Log time never goes
+    /// back, so it is ahead of this time after clocks were ahead.
     pub clocks_ms: u64,
     /// Applied index of `view`.
     pub state_index: u64,
@@ -95,16 +97,16 @@ pub struct Scene<'a> {
     pub policies: &'a PolicySet,
 }
 
-/// Why an answer is refused; becomes the error on the wire.
+/// The reason why a request is refused. It becomes the error on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The stable code.
     pub code: Code,
-    /// What is wrong.
+    /// The description of what is wrong.
     pub message: String,
     /// The reasons, line by line.
     pub because: Vec<String>,
-    /// What the client can do.
+    /// The advice on what the client can do.
     pub next: String,
     /// With [`Code::ApprovalMissing`]: how many more people must approve.
     pub missing: u32,
@@ -129,6 +131,7 @@ pub struct Ruling {
     verdict: Verdict,
 }
 
+/// The result of a ruling: release a version, answer without key material, or refuse.
 #[derive(Debug)]
 enum Verdict {
     Release(Box<VersionRecord>),
@@ -137,8 +140,8 @@ enum Verdict {
 }
 
 impl Ruling {
-    /// The record hash that would be released; `None` for any other verdict. The second look (docs/specs/release.md,
-    /// step 6) compares it.
+    /// Returns the hash of the record that would be released, or `None` for any other verdict. The second evaluation
+    /// before a release compares it (docs/specs/release.md, step 6).
     pub fn release_of(&self) -> Option<&[u8]> {
         match &self.verdict {
             Verdict::Release(record) => Some(&record.record_hash),
@@ -146,7 +149,7 @@ impl Ruling {
         }
     }
 
-    /// Who may get an answer without key material; `None` for any other verdict.
+    /// Returns the caller that may get an answer without key material, or `None` for any other verdict.
     pub fn answers(&self) -> Option<&Caller> {
         match &self.verdict {
             Verdict::Answer(caller) => Some(caller),
@@ -154,7 +157,7 @@ impl Ruling {
         }
     }
 
-    /// Its entry and the approvals that it lacks, if people should hear of it.
+    /// Returns the audit leaf and the number of missing approvals, if people should be notified of this decision.
     pub fn news(&self) -> Option<(AuditLeaf, u32)> {
         let missing = if let Verdict::Refuse(refusal) = &self.verdict {
             refusal.missing
@@ -165,12 +168,12 @@ impl Ruling {
             .then(|| (self.leaf.clone(), missing))
     }
 
-    /// Whether it is a refusal.
+    /// Returns whether the ruling is a refusal.
     pub fn refuses(&self) -> bool {
         matches!(self.verdict, Verdict::Refuse(_))
     }
 
-    /// Bytes of the ciphertext that this ruling holds, and its reply may carry.
+    /// Returns the size of the ciphertext that this ruling holds, and that its reply may carry.
     pub fn ciphertext_bytes(&self) -> usize {
         match &self.verdict {
             Verdict::Release(record) => record.ciphertext.len(),
@@ -187,12 +190,12 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Record hash of the version that may be released.
+    /// Returns the record hash of the version that may be released.
     pub fn record_hash(&self) -> &[u8] {
         &self.record.record_hash
     }
 
-    /// Whether a second look has the same result (docs/specs/release.md).
+    /// Returns whether a second evaluation of the request has the same result (docs/specs/release.md).
     pub fn stands_by(&self, second: &Ruling) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::SecondLookSkipped.on() {
@@ -211,17 +214,17 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Index of the decision in this node's audit log.
+    /// Returns the index of the decision in this node's audit log.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The applied index that the decision is based on.
+    /// Returns the applied index that the decision is based on.
     pub fn state_index(&self) -> u64 {
         self.state_index
     }
 
-    /// The hash of its leaf there.
+    /// Returns the hash of the decision's audit leaf.
     pub fn leaf_hash(&self) -> &Hash {
         &self.decision
     }
@@ -238,13 +241,13 @@ pub enum Recorded {
     Refused(Refusal, Receipt),
 }
 
-/// The right to release one fragment once. Making it takes a permit and a receipt of the same decision.
+/// The permission to release one fragment once. Creating it requires a permit and a receipt of the same decision.
 #[derive(Debug)]
 pub struct ReleaseGrant {
     record: Box<VersionRecord>,
 }
 
-/// A grant could not be made.
+/// The reason why a grant could not be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GrantError {
     /// Permit and receipt are of different decisions.
@@ -256,24 +259,24 @@ pub enum GrantError {
 }
 
 impl ReleaseGrant {
-    /// From a permit and a receipt of the same decision, within the deadline.
+    /// Creates a grant from a permit and a receipt of the same decision, if the deadline has not passed.
     pub fn new(permit: Permit, receipt: &Receipt, deadline: Deadline, now_ms: u64) -> Result<Self, GrantError> {
-        let same = permit.decision == receipt.decision;
+        let is_same_decision = permit.decision == receipt.decision;
         #[cfg(feature = "sabotage")]
-        let same = same || symbolon_sabotage::Bug::PermitForAnother.on();
-        if !same {
+        let is_same_decision = is_same_decision || symbolon_sabotage::Bug::PermitForAnother.on();
+        if !is_same_decision {
             return Err(GrantError::Mismatch);
         }
-        let holds = deadline.holds(now_ms);
+        let is_in_time = deadline.holds(now_ms);
         #[cfg(feature = "sabotage")]
-        let holds = holds || symbolon_sabotage::Bug::LateGrant.on();
-        if !holds {
+        let is_in_time = is_in_time || symbolon_sabotage::Bug::LateGrant.on();
+        if !is_in_time {
             return Err(GrantError::TooLate);
         }
         Ok(Self { record: permit.record })
     }
 
-    /// The version that is released.
+    /// Returns the record of the version that is released.
     pub fn record(&self) -> &VersionRecord {
         &self.record
     }
@@ -313,11 +316,11 @@ impl Verdict {
     }
 }
 
-/// Rules on the release of one version (`version` 0: the latest) of the secret at `path`.
+/// Decides on the release of one version of the secret at `path`. A `version` of 0 means the latest.
 pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64) -> Result<Ruling, Fault> {
-    let (mut leaf, Caller { mut subject, .. }) = match open(scene, asker, Action::Read, path)? {
-        Opened::Go(opened) => *opened,
-        Opened::Refused(ruling) => return Ok(*ruling),
+    let (mut leaf, Caller { mut subject, .. }) = match begin_ruling(scene, asker, Action::Read, path)? {
+        RulingStart::Proceed(start) => *start,
+        RulingStart::Refused(ruling) => return Ok(*ruling),
     };
     let parsed = match Path::parse(path) {
         Ok(parsed) => parsed,
@@ -328,18 +331,18 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
     };
     if has_mark(asker.purpose, EXTENSION_MARK) {
         let now_ms = later_clock(scene);
-        subject.approvals.retain(|given| !given.approval.expires_soon(now_ms));
+        subject.approvals.retain(|granted| !granted.approval.expires_soon(now_ms));
     }
     let access = access(scene, asker, &subject, Action::Read, Some(path), false);
     let decision = access.decide(scene.policies);
-    note(&mut leaf, scene, &access, &decision);
+    note_decision(&mut leaf, scene, &access, &decision);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
     let allowed = allowed || symbolon_sabotage::Bug::PolicyNotAskedAtRelease.on();
     if !allowed {
         return Ok(refuse(leaf, denied(scene, &access, &decision)));
     }
-    Ok(match find(scene, &subject, &parsed, version)? {
+    Ok(match find_visible_version(scene, &subject, &parsed, version)? {
         Some((secret, record)) => {
             leaf.secret = Bytes::copy_from_slice(secret.bytes());
             leaf.version = record.version;
@@ -349,7 +352,8 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
     })
 }
 
-/// Rules on an answer without key material. `path` is `None` for the cluster itself, empty for the tenant's root.
+/// Decides on a request whose answer has no key material. `path` is `None` for the cluster itself, and empty for the
+/// tenant's root.
 pub fn rule_answer(
     scene: &Scene<'_>,
     asker: &Asker<'_>,
@@ -357,9 +361,9 @@ pub fn rule_answer(
     path: Option<&str>,
     folder: bool,
 ) -> Result<Ruling, Fault> {
-    let (mut leaf, caller) = match open(scene, asker, action, path.unwrap_or("(cluster)"))? {
-        Opened::Go(opened) => *opened,
-        Opened::Refused(ruling) => return Ok(*ruling),
+    let (mut leaf, caller) = match begin_ruling(scene, asker, action, path.unwrap_or("(cluster)"))? {
+        RulingStart::Proceed(start) => *start,
+        RulingStart::Refused(ruling) => return Ok(*ruling),
     };
     if let Some(path) = path.filter(|path| !path.is_empty())
         && let Err(error) = Path::parse(path)
@@ -374,52 +378,55 @@ pub fn rule_answer(
     // Before a write, nobody knows whether its author will state the version that it follows. A principal that may write
     // in either way may therefore learn what it needs for the write. Apply decides about the write itself.
     if !decision.allowed() && access.cas.is_some() {
-        let unstated = Access {
+        let without_cas = Access {
             cas: Some(false),
             ..access
         }
         .decide(scene.policies);
-        decision = Some(unstated).filter(Decision::allowed).unwrap_or(decision);
+        decision = Some(without_cas).filter(Decision::allowed).unwrap_or(decision);
     }
-    note(&mut leaf, scene, &access, &decision);
+    note_decision(&mut leaf, scene, &access, &decision);
     if !decision.allowed() {
         return Ok(refuse(leaf, denied(scene, &access, &decision)));
     }
     Ok(allow(leaf, Verdict::Answer(Box::new(caller))))
 }
 
-/// Whether `caller` may do `action` on the cluster, without a record.
+/// Returns whether `caller` may do `action` on the cluster. Nothing is written to the audit log.
 pub fn may(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action) -> bool {
     access(scene, asker, &caller.subject, action, None, false)
         .decide(scene.policies)
         .allowed()
 }
 
-/// Whether `caller` may also do `action` at `path`. Used for each entry of a listing, without a record of its own.
+/// Returns whether `caller` may also do `action` at `path`. It is used for each entry of a listing, which gets no audit
+/// entry of its own.
 pub fn shown(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action, path: &str, folder: bool) -> bool {
     access(scene, asker, &caller.subject, action, Some(path), folder)
         .decide(scene.policies)
         .allowed()
 }
 
-/// How a clock differs from the time that t nodes' clocks show, if a node with it releases nothing.
+/// Describes how far a clock is from the time that t nodes' clocks show, if it is so far that its node releases
+/// nothing.
 pub fn clock_apart(clock_ms: u64, clocks_ms: u64) -> Option<String> {
     let apart_ms = clock_ms.abs_diff(clocks_ms);
-    let way = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
-    (apart_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {way} those of the other nodes", apart_ms / 1000))
+    let direction = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
+    (apart_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {direction} those of the other nodes", apart_ms / 1000))
 }
 
-/// The later of the two clocks: whatever has expired by either clock has expired.
+/// Returns the later of log time and the local clock, so that anything that has expired by either counts as expired.
 pub fn later_clock(scene: &Scene<'_>) -> u64 {
     scene.log_time_ms.max(scene.local_time_ms)
 }
 
-enum Opened {
-    Go(Box<(AuditLeaf, Caller)>),
+/// The result of the checks that begin every ruling: the audit leaf and the caller, or an early refusal.
+enum RulingStart {
+    Proceed(Box<(AuditLeaf, Caller)>),
     Refused(Box<Ruling>),
 }
 
-/// Records that a login is refused. `asker.login` is the job, if its token counts.
+/// Returns the ruling that records a refused login. `asker.login` is the job, if its OIDC token is valid.
 pub fn refuse_login(scene: &Scene<'_>, asker: &Asker<'_>, refusal: Refusal) -> Ruling {
     let mut leaf = leaf(scene, asker, "logIn", "(cluster)");
     if let Some(login) = asker.login {
@@ -429,7 +436,7 @@ pub fn refuse_login(scene: &Scene<'_>, asker: &Asker<'_>, refusal: Refusal) -> R
     refuse(leaf, refusal)
 }
 
-/// An entry that says who asks for what, and on which state the node decides.
+/// Builds an audit leaf that says who asks for what, and on which state the node decides.
 fn leaf(scene: &Scene<'_>, asker: &Asker<'_>, action: &str, resource: &str) -> AuditLeaf {
     let token = asker.login.map(|login| format!("token {}", login.note()));
     AuditLeaf {
@@ -452,70 +459,70 @@ fn leaf(scene: &Scene<'_>, asker: &Asker<'_>, action: &str, resource: &str) -> A
     }
 }
 
-/// The start of every ruling: the leaf, the clocks, the principal.
-fn open(scene: &Scene<'_>, asker: &Asker<'_>, action: Action, resource: &str) -> Result<Opened, Fault> {
+/// Begins a ruling: builds the audit leaf, checks the clock, and looks up the principal.
+fn begin_ruling(scene: &Scene<'_>, asker: &Asker<'_>, action: Action, resource: &str) -> Result<RulingStart, Fault> {
     let mut leaf = leaf(scene, asker, action.name(), resource);
-    let far = clock_apart(scene.local_time_ms, scene.clocks_ms);
+    let skew = clock_apart(scene.local_time_ms, scene.clocks_ms);
     #[cfg(feature = "sabotage")]
-    let far = far.filter(|_| !symbolon_sabotage::Bug::ClocksApartIgnored.on());
-    if let Some(far) = far {
-        let message = format!("the clock of node {} {far}", scene.node);
+    let skew = skew.filter(|_| !symbolon_sabotage::Bug::ClocksApartIgnored.on());
+    if let Some(skew) = skew {
+        let message = format!("the clock of node {} {skew}", scene.node);
         let refusal = Refusal::new(Code::ClockApart, message, "set that node's clock (NTP)");
-        return Ok(Opened::Refused(Box::new(refuse(leaf, refusal))));
+        return Ok(RulingStart::Refused(Box::new(refuse(leaf, refusal))));
     }
     let Some(caller) = Caller::find(scene, asker.client_key, asker.login)? else {
-        // An expired, suspended or removed principal is refused like a stranger. Auditors learn its name, and so does the
-        // client, which has proved that the key is its own.
+        // An expired, suspended or removed principal is refused like an unregistered client. Auditors learn its name,
+        // and so does the client, which has proved that the key is its own.
         let owner = query::owner(scene.view, asker.client_key)?;
         let refusal = match (&owner, asker.login) {
-            (None, Some(login)) => login.ended(),
-            _ => not_live(owner.as_ref(), later_clock(scene)),
+            (None, Some(login)) => login.expiry_refusal(),
+            _ => inactive_key_refusal(owner.as_ref(), later_clock(scene)),
         };
         if let Some(owner) = owner {
             (leaf.principal, leaf.principal_name) = (owner.id, owner.name);
         }
-        return Ok(Opened::Refused(Box::new(refuse(leaf, refusal))));
+        return Ok(RulingStart::Refused(Box::new(refuse(leaf, refusal))));
     };
     leaf.principal = Bytes::copy_from_slice(caller.subject.id.bytes());
     leaf.principal_name.clone_from(&caller.subject.record.name);
-    Ok(Opened::Go(Box::new((leaf, caller))))
+    Ok(RulingStart::Proceed(Box::new((leaf, caller))))
 }
 
-/// Why a key lets nobody in.
-fn not_live(owner: Option<&PrincipalRecord>, now_ms: u64) -> Refusal {
-    let told = |message: String, next: &str| Refusal::new(Code::UnknownKey, message, next);
+/// Returns the refusal for a key that belongs to no active principal, with the reason.
+fn inactive_key_refusal(owner: Option<&PrincipalRecord>, now_ms: u64) -> Refusal {
+    let refusal = |message: String, next: &str| Refusal::new(Code::UnknownKey, message, next);
     match owner {
-        None => told(
+        None => refusal(
             "the connection's key belongs to no live principal".to_owned(),
             "ask an operator to register it: symbolon agent register",
         ),
-        Some(owner) if owner.removed => told(
+        Some(owner) if owner.removed => refusal(
             format!("{} was removed", owner.name),
             "ask an operator to register a new identity: symbolon agent register",
         ),
-        Some(owner) if owner.suspended => told(
+        Some(owner) if owner.suspended => refusal(
             format!("{} is suspended", owner.name),
             "ask an operator: symbolon agent resume",
         ),
-        Some(owner) if owner.expires_ms != 0 && owner.expires_ms <= now_ms => told(
+        Some(owner) if owner.expires_ms != 0 && owner.expires_ms <= now_ms => refusal(
             format!("the registration of {} has expired", owner.name),
             "ask an operator: symbolon agent change --expires",
         ),
-        Some(owner) => told(
+        Some(owner) => refusal(
             format!("{} has another key now", owner.name),
             "use the identity with the new key",
         ),
     }
 }
 
-/// Text from the client, cut so that both the leaf and the work are bounded.
+/// Truncates a text from the client and removes its control characters, so that both the leaf and the work are bounded.
 fn clip(text: &str) -> String {
     let mut clipped = String::new();
-    for found in text.chars().take(TEXT_BYTES_MAX).filter(|c| !c.is_control()) {
-        if clipped.len() + found.len_utf8() > TEXT_BYTES_MAX {
+    for character in text.chars().take(TEXT_BYTES_MAX).filter(|c| !c.is_control()) {
+        if clipped.len() + character.len_utf8() > TEXT_BYTES_MAX {
             break;
         }
-        clipped.push(found);
+        clipped.push(character);
     }
     clipped
 }
@@ -528,7 +535,7 @@ fn access<'a>(
     path: Option<&'a str>,
     folder: bool,
 ) -> Access<'a> {
-    // Policies see no more of it than the audit log keeps.
+    // Policies see no more of the purpose than the audit log keeps.
     let purpose = asker.purpose.get(..asker.purpose.floor_char_boundary(TEXT_BYTES_MAX));
     let local = LocalContext {
         time_ms: scene.local_time_ms,
@@ -549,8 +556,9 @@ fn access<'a>(
     }
 }
 
-/// Notes what has decided, one line each, as many as a leaf has room for.
-fn note(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) {
+/// Adds the alerts, approvals and policies behind a decision to the leaf, one line each, as many as the leaf has room
+/// for.
+fn note_decision(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) {
     // A change that is allowed is flagged when it is applied.
     let alerts = decision
         .alerts()
@@ -563,7 +571,7 @@ fn note(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: 
         .flatten();
     let mut lines = alerts
         .map(|text| format!("{ALERT}{text}"))
-        .chain(approvals.map(|one| format!("approved by {}", one.approver_name)))
+        .chain(approvals.map(|approval| format!("approved by {}", approval.approver_name)))
         .chain(decision.risk_in_words())
         .chain(decision.determining().iter().map(PolicyRef::to_string));
     let mut bytes = 0;
@@ -577,7 +585,7 @@ fn note(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: 
     leaf.inputs_digest = Bytes::copy_from_slice(decision.inputs_digest());
 }
 
-fn find(
+fn find_visible_version(
     scene: &Scene<'_>,
     subject: &Subject,
     path: &Path,
@@ -587,8 +595,8 @@ fn find(
         return Ok(None);
     };
     let number = if version == 0 { secret.latest } else { version };
-    let found: Option<(VersionRecord, VersionState)> = query::version(scene.view, id, number)?;
-    Ok(found
+    let stored: Option<(VersionRecord, VersionState)> = query::version(scene.view, id, number)?;
+    Ok(stored
         .filter(|(_, state)| visible(state, later_clock(scene)))
         .map(|(record, _)| (id, record)))
 }
@@ -602,8 +610,8 @@ fn not_found(path: &str, version: u64) -> Refusal {
     Refusal::new(Code::NotFound, message, format!("symbolon history {path}"))
 }
 
-/// The refusal if approvals would change the decision.
-fn unapproved(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Option<Refusal> {
+/// Returns the refusal for a request that approvals would permit, or `None` if approvals would not change the decision.
+fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Option<Refusal> {
     if !decision.heeds_approvals() || access.subject.kind == PrincipalKind::Job || !APPROVABLE.contains(&access.action)
     {
         return None;
@@ -611,9 +619,9 @@ fn unapproved(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Op
     let missing = (1..=MISSING_MAX).find(|more| access.decide_if_approved(scene.policies, *more).allowed())?;
     let (name, action, path) = (&access.subject.record.name, access.action.name(), access.path?);
     let counted = access.counted(scene.policies);
-    if let Some(no) = counted.no {
+    if let Some(rejection) = counted.no {
         return Some(Refusal {
-            because: vec![format!("{} has refused: {}", no.approver_name, no.reason)],
+            because: vec![format!("{} has refused: {}", rejection.approver_name, rejection.reason)],
             ..Refusal::new(
                 Code::Denied,
                 format!("{name} may not {action} {path}"),
@@ -634,20 +642,20 @@ fn unapproved(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Op
     } else {
         "people approve"
     };
-    let told = format!("{name} may {action} {path} once {missing}{more} {who} it");
+    let message = format!("{name} may {action} {path} once {missing}{more} {who} it");
     Some(Refusal {
         missing,
         because: decision.risk_in_words().into_iter().collect(),
         ..Refusal::new(
             Code::ApprovalMissing,
-            told,
+            message,
             "approvers see it in symbolon approve; to wait for them, add --wait 10m --purpose TEXT",
         )
     })
 }
 
 fn denied(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Refusal {
-    if let Some(refusal) = unapproved(scene, access, decision) {
+    if let Some(refusal) = missing_approval_refusal(scene, access, decision) {
         return refusal;
     }
     let Access {

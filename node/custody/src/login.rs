@@ -1,6 +1,6 @@
-//! Logins with a platform's token. Each node checks the token for itself, against keys on which the nodes agree. A login
-//! writes nothing to the log. Each decision checks it again, so an open connection does not outlive its token, the key
-//! that signed the token, or the platform.
+//! Logins with an OIDC token. Each node checks the token itself, against keys on which the nodes agree. A login writes
+//! nothing to the log. Each decision checks the login again, so an open connection does not outlive its token, the key
+//! that signed the token, or the issuer.
 
 use crate::gate::{Refusal, Scene, later_clock};
 use bytes::Bytes;
@@ -16,43 +16,43 @@ use symbolon_wire::ids::TenantId;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, audience, v1};
 
-/// How far a platform's clock may be ahead, s.
-const AHEAD_S: u64 = 60;
+/// How far an issuer's clock may be ahead, in seconds.
+const CLOCK_SKEW_S_MAX: u64 = 60;
 
-/// A job whose token this node has checked.
+/// The login of a job whose OIDC token this node has checked.
 #[derive(Debug)]
 pub struct Login {
     job: Job,
-    /// The platform's settings at that time, without its keys.
-    rules: v1::SetIssuer,
+    /// The issuer's settings at the time of the login, without its keys.
+    issuer_settings: v1::SetIssuer,
     signed_by: v1::IssuerKey,
     expires_ms: u64,
     tenant: TenantId,
     threshold: u16,
 }
 
-/// Why a token is refused.
+/// The reason why a login with an OIDC token is refused.
 #[derive(Debug)]
 pub enum NotIn {
-    /// Too few nodes know the key that signed it. They may fetch it soon.
+    /// Too few nodes know the key that signed the token. They may fetch it soon.
     NewKey {
-        /// The platform's id.
+        /// The issuer's id.
         issuer: Bytes,
-        /// What to answer if they do not.
+        /// The refusal to send if the nodes do not learn the key.
         refusal: Refusal,
     },
-    /// The token itself is at fault.
+    /// The token itself is invalid.
     Refused(Refusal),
-    /// No policy names the job, so it could do nothing. On a public platform, anybody can start jobs.
+    /// No policy names the job, so it could do nothing. On a public CI system, anybody can start jobs.
     Unnamed {
-        /// The job.
+        /// The job's login.
         login: Box<Login>,
-        /// What to answer.
+        /// The refusal to send.
         refusal: Refusal,
     },
 }
 
-/// Checks a token that came over a connection with `client_key`.
+/// Checks an OIDC token that came over a connection with `client_key`.
 ///
 /// # Errors
 /// [`Fault`].
@@ -62,53 +62,53 @@ pub fn log_in(
     client_key: &Hash,
     token: &str,
 ) -> Result<Result<Login, NotIn>, Fault> {
-    let refused = |why: String, next: &str| Ok(Err(NotIn::Refused(refusal(&why, next))));
+    let refused = |reason: String, next: &str| Ok(Err(NotIn::Refused(refusal(&reason, next))));
     let token = match Token::read(token) {
         Ok(token) => token,
-        Err(bad) => return refused(bad.to_string(), "pass on the token exactly as the platform issued it"),
+        Err(error) => return refused(error.to_string(), "pass on the token exactly as the platform issued it"),
     };
-    let set = issuers::all(scene.view)?;
-    let Some(issuer) = set.iter().find(|one| !one.removed && one.set.url == token.issuer) else {
-        let why = format!("no operator has accepted its issuer, {}", shown(&token.issuer));
-        return refused(why, "an operator can accept it: symbolon issuer add");
+    let all_issuers = issuers::all(scene.view)?;
+    let Some(issuer) = all_issuers.iter().find(|issuer| !issuer.removed && issuer.set.url == token.issuer) else {
+        let reason = format!("no operator has accepted its issuer, {}", printable(&token.issuer));
+        return refused(reason, "an operator can accept it: symbolon issuer add");
     };
     let expected = match issuer.set.for_nodes {
         true => audience::of_node(roster.cluster, scene.node),
         false => audience::of_client(roster.cluster, client_key),
     };
-    let fits = token.audience == expected;
+    let is_right_audience = token.audience == expected;
     #[cfg(feature = "sabotage")]
-    let fits = fits || symbolon_sabotage::Bug::TokenForAnybody.on();
-    if !fits {
-        let why = format!(
+    let is_right_audience = is_right_audience || symbolon_sabotage::Bug::TokenForAnybody.on();
+    if !is_right_audience {
+        let reason = format!(
             "its audience is {}; this node accepts only {expected}",
-            shown(&token.audience)
+            printable(&token.audience)
         );
-        return refused(why, "request a token with that audience");
+        return refused(reason, "request a token with that audience");
     }
     let now_s = later_clock(scene) / 1000;
     if token.expires_s <= now_s {
-        let why = format!("it expired {} s ago", now_s - token.expires_s);
-        return refused(why, "request a new one");
+        let reason = format!("it expired {} s ago", now_s - token.expires_s);
+        return refused(reason, "request a new one");
     }
     let begins_s = token.issued_s.max(token.not_before_s.unwrap_or_default());
-    if begins_s > now_s + AHEAD_S {
-        let why = format!("it is valid only in {} s", begins_s - now_s);
-        return refused(why, "compare the clocks of the platform and of the nodes");
+    if begins_s > now_s + CLOCK_SKEW_S_MAX {
+        let reason = format!("it is valid only in {} s", begins_s - now_s);
+        return refused(reason, "compare the clocks of the platform and of the nodes");
     }
     let trusted = issuer.trusted(roster.threshold);
-    let mut named = trusted.into_iter().filter(|key| token.may_be_signed_by(key)).peekable();
-    if named.peek().is_none() {
-        let why = format!("too few nodes know the {} key that signed it", issuer.set.name);
+    let mut candidate_keys = trusted.into_iter().filter(|key| token.may_be_signed_by(key)).peekable();
+    if candidate_keys.peek().is_none() {
+        let reason = format!("too few nodes know the {} key that signed it", issuer.set.name);
         return Ok(Err(NotIn::NewKey {
             issuer: issuer.set.id.clone(),
             refusal: refusal(
-                &why,
+                &reason,
                 "try again in a minute; an operator sees the known keys with: symbolon issuer list",
             ),
         }));
     }
-    let Some(signed_by) = named.find(|key| token.is_signed_by(key)) else {
+    let Some(signed_by) = candidate_keys.find(|key| token.is_signed_by(key)) else {
         return refused(
             format!("{} did not sign it", issuer.set.name),
             "pass on the token exactly as the platform issued it",
@@ -117,24 +117,24 @@ pub fn log_in(
     let expires_ms = token.expires_s.saturating_mul(1000);
     let job = match Job::of(&issuer.set, token.claims) {
         Ok(job) => job,
-        Err(nameless) => return refused(nameless.to_string(), "symbolon issuer list"),
+        Err(error) => return refused(error.to_string(), "symbolon issuer list"),
     };
     let login = Login {
         job,
-        rules: without_keys(issuer),
+        issuer_settings: without_keys(issuer),
         signed_by,
         expires_ms,
         tenant: roster.first_tenant,
         threshold: roster.threshold,
     };
-    // Beside a registered key, a token is a second factor and needs no policy of its own.
+    // Together with a registered key, a token is a second factor and needs no policy of its own.
     if scene.policies.names_job(&login.job.groups)
         || symbolon_state::query::principal_by_key(scene.view, client_key, later_clock(scene))?.is_some()
     {
         return Ok(Ok(login));
     }
     Ok(Err(NotIn::Unnamed {
-        refusal: login.unnamed(),
+        refusal: login.no_policy_refusal(),
         login: Box::new(login),
     }))
 }
@@ -147,24 +147,24 @@ fn without_keys(issuer: &Issuer) -> v1::SetIssuer {
     }
 }
 
-fn refusal(why: &str, next: &str) -> Refusal {
-    Refusal::new(Code::UnknownKey, format!("the token is refused: {why}"), next)
+fn refusal(reason: &str, next: &str) -> Refusal {
+    Refusal::new(Code::UnknownKey, format!("the token is refused: {reason}"), next)
 }
 
-/// Text from a token, for a message.
-fn shown(text: &str) -> String {
+/// Makes text from a token safe for a message: removes control characters, and truncates it.
+fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(200).collect()
 }
 
 impl Login {
-    /// The job, if the token still counts.
+    /// Returns the job as the subject of a decision, if its token is still valid.
     pub(crate) fn subject(&self, scene: &Scene<'_>) -> Result<Option<Subject>, Fault> {
-        let issuer = issuers::issuer(scene.view, &self.rules.id)?;
+        let issuer = issuers::issuer(scene.view, &self.issuer_settings.id)?;
         let trusts = |issuer: &Issuer| issuer.trusts(&self.signed_by, self.threshold);
         #[cfg(feature = "sabotage")]
         let trusts = |issuer: &Issuer| trusts(issuer) || symbolon_sabotage::Bug::LoginOutlivesKey.on();
-        let stands = issuer.is_some_and(|issuer| trusts(&issuer) && without_keys(&issuer) == self.rules);
-        if !stands || self.expires_ms <= later_clock(scene) {
+        let is_issuer_unchanged = issuer.is_some_and(|issuer| trusts(&issuer) && without_keys(&issuer) == self.issuer_settings);
+        if !is_issuer_unchanged || self.expires_ms <= later_clock(scene) {
             return Ok(None);
         }
         Ok(Some(Subject {
@@ -186,32 +186,32 @@ impl Login {
         }))
     }
 
-    /// The job's name, for people.
+    /// Returns the job's name, for display.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.job.name
     }
 
-    /// When the token expires, ms since 1970.
+    /// Returns the time at which the token expires, in ms since 1970.
     #[must_use]
     pub fn expires_ms(&self) -> u64 {
         self.expires_ms
     }
 
-    /// The claims that audit entries show.
+    /// Returns the token's claims as audit entries show them.
     #[must_use]
     pub fn note(&self) -> &str {
         &self.job.note
     }
 
-    /// The job's number, in audit entries.
+    /// Returns the job's id, for audit entries.
     pub(crate) fn id(&self) -> &[u8] {
         self.job.id.bytes()
     }
 
-    fn unnamed(&self) -> Refusal {
+    fn no_policy_refusal(&self) -> Refusal {
         let name = &self.job.name;
-        let (why, next) = match job::is_by_outsiders(&self.job.groups) {
+        let (message, next) = match job::is_by_outsiders(&self.job.groups) {
             true => (
                 format!("outsiders can start this job of {name}, and no policy allows that"),
                 "let another event start it; or, if its code cannot be changed by them: symbolon allow --also-by-outsiders",
@@ -221,17 +221,17 @@ impl Login {
                 "an operator can permit it: symbolon allow --help",
             ),
         };
-        let mut refusal = Refusal::new(Code::Denied, why, next);
+        let mut refusal = Refusal::new(Code::Denied, message, next);
         refusal.because.push(format!("its token says {}", self.job.note));
         refusal
     }
 
-    /// Why the login has ended.
-    pub(crate) fn ended(&self) -> Refusal {
-        let why = format!(
+    /// Returns the refusal for a login that is no longer valid.
+    pub(crate) fn expiry_refusal(&self) -> Refusal {
+        let reason = format!(
             "that of {} has expired, or the platform's keys have changed",
             self.job.name
         );
-        refusal(&why, "request a new one")
+        refusal(&reason, "request a new one")
     }
 }

@@ -1,8 +1,8 @@
 //! A node that lies about what it serves, for tests of how clients react. It changes the content that it is about to
 //! sign, so that everything else about the reply is right. Nodes and simulation share this code.
 //!
-//! Instead of the truth it can serve what it released before: it decides, records and opens like an honest node, and
-//! then sends what it kept.
+//! Instead of the truth it can serve an earlier release: it decides, records and opens like an honest node, and then
+//! sends the release that it saved.
 
 use crate::fragments::Released;
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use symbolon_sabotage::Bug;
 use symbolon_wire::reply::ReleasedFragment;
 use symbolon_wire::v1;
 
-/// How far ahead of its state a node claims to be, entries.
-const AHEAD: u64 = 1_000_000;
+/// The number of log entries by which a lying node claims to be ahead of its state.
+const CLAIMED_LEAD: u64 = 1_000_000;
 
 /// The first release at a path, to be served later.
 struct SavedRelease {
@@ -25,11 +25,11 @@ struct SavedRelease {
 /// A node that tells one lie about what it serves.
 pub struct Lying {
     lie: Bug,
-    kept: Mutex<BTreeMap<String, SavedRelease>>,
+    saved: Mutex<BTreeMap<String, SavedRelease>>,
 }
 
 impl Lying {
-    /// A node that tells `lie`; `None` if that lie is not one of this module's.
+    /// Creates a node that tells `lie`. Returns `None` if this module does not implement that lie.
     #[must_use]
     pub fn telling(lie: Bug) -> Option<Self> {
         let about_what_is_served = matches!(
@@ -47,15 +47,15 @@ impl Lying {
         );
         about_what_is_served.then(|| Self {
             lie,
-            kept: Mutex::default(),
+            saved: Mutex::default(),
         })
     }
 
-    /// What is signed and sent instead of `reply` and `released`, which answer a request for the latest version at
-    /// `path`; and whether that is a lie.
+    /// Returns the reply and fragment to sign and send instead of `reply` and `released`, which answer a request for
+    /// the latest version at `path`. Also returns whether the result is a lie.
     pub fn bend(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released, bool) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = kept.entry(path.to_owned()).or_insert_with(|| SavedRelease {
+        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = saved.entry(path.to_owned()).or_insert_with(|| SavedRelease {
             reply: reply.clone(),
             fragment: *released.fragment.expose(),
         });
@@ -63,22 +63,22 @@ impl Lying {
         if first.reply.body.is_none() && first.reply.record_hash == reply.record_hash {
             first.reply.body.clone_from(&reply.body);
         }
-        let before = (reply.clone(), *released.fragment.expose());
-        let (reply, fragment, hash) = self.lied(&kept, path, reply, &released);
-        let told = before != (reply.clone(), fragment) || hash != before.0.fragment_hash;
+        let original = (reply.clone(), *released.fragment.expose());
+        let (reply, fragment, hash) = self.falsify(&saved, path, reply, &released);
+        let is_lie = original != (reply.clone(), fragment) || hash != original.0.fragment_hash;
         let mut reply = reply;
         reply.fragment_hash.clone_from(&hash);
         let released = Released {
             hash: hash.as_ref().try_into().unwrap_or(released.hash),
             fragment: ReleasedFragment::new(Box::new(fragment)),
         };
-        (reply, released, told)
+        (reply, released, is_lie)
     }
 
-    /// The reply, the fragment, and the hash that the reply claims for it.
-    fn lied(
+    /// Returns the falsified reply, the fragment, and the hash that the reply claims for the fragment.
+    fn falsify(
         &self,
-        kept: &BTreeMap<String, SavedRelease>,
+        saved: &BTreeMap<String, SavedRelease>,
         path: &str,
         mut reply: v1::ReadReply,
         released: &Released,
@@ -92,42 +92,42 @@ impl Lying {
                 fragment[31] ^= 1;
                 hash = Some(reply.fragment_hash.clone());
             }
-            Bug::OtherHistory => reply.anchor_chain = flipped(&reply.anchor_chain),
+            Bug::OtherHistory => reply.anchor_chain = flip_last_bit(&reply.anchor_chain),
             Bug::WrongBody => {
                 if let Some(body) = reply.body.as_mut() {
-                    body.ciphertext = flipped(&body.ciphertext);
+                    body.ciphertext = flip_last_bit(&body.ciphertext);
                 }
             }
             Bug::OtherEpoch => reply.epoch += 1,
-            Bug::AheadOfItself => reply.state_index += AHEAD,
+            Bug::AheadOfItself => reply.state_index += CLAIMED_LEAD,
             Bug::OtherSecretsFragment => {
-                if let Some(other) = another(kept, path) {
+                if let Some(other) = release_at_other_path(saved, path) {
                     fragment = other.fragment;
                 }
             }
             Bug::OtherSecret => {
-                if let Some(other) = another(kept, path) {
+                if let Some(other) = release_at_other_path(saved, path) {
                     fragment = other.fragment;
                     reply = v1::ReadReply {
                         version: reply.version,
-                        ..record_of(other, reply)
+                        ..with_record_of(other, reply)
                     };
                 }
             }
             Bug::OldVersion => {
-                if let Some(old) = kept.get(path) {
+                if let Some(old) = saved.get(path) {
                     fragment = old.fragment;
-                    reply = record_of(old, reply);
+                    reply = with_record_of(old, reply);
                 }
             }
             Bug::OldState => {
-                if let Some(old) = kept.get(path) {
+                if let Some(old) = saved.get(path) {
                     fragment = old.fragment;
                     reply = v1::ReadReply {
                         state_index: old.reply.state_index,
                         anchor_index: old.reply.anchor_index,
                         anchor_chain: old.reply.anchor_chain.clone(),
-                        ..record_of(old, reply)
+                        ..with_record_of(old, reply)
                     };
                 }
             }
@@ -138,13 +138,13 @@ impl Lying {
     }
 }
 
-/// The first release at another path.
-fn another<'a>(kept: &'a BTreeMap<String, SavedRelease>, path: &str) -> Option<&'a SavedRelease> {
-    kept.iter().find(|(other, _)| *other != path).map(|(_, kept)| kept)
+/// Returns the first release saved at another path.
+fn release_at_other_path<'a>(saved: &'a BTreeMap<String, SavedRelease>, path: &str) -> Option<&'a SavedRelease> {
+    saved.iter().find(|(other, _)| *other != path).map(|(_, saved)| saved)
 }
 
-/// The reply with the record of `other` in place of its own.
-fn record_of(other: &SavedRelease, reply: v1::ReadReply) -> v1::ReadReply {
+/// Returns the reply with the record of `other` in place of its own.
+fn with_record_of(other: &SavedRelease, reply: v1::ReadReply) -> v1::ReadReply {
     let SavedRelease { reply: other, .. } = other;
     v1::ReadReply {
         record_hash: other.record_hash.clone(),
@@ -157,8 +157,8 @@ fn record_of(other: &SavedRelease, reply: v1::ReadReply) -> v1::ReadReply {
     }
 }
 
-/// The bytes, with the last one changed.
-fn flipped(bytes: &Bytes) -> Bytes {
+/// Returns the bytes with the last one changed.
+fn flip_last_bit(bytes: &Bytes) -> Bytes {
     let mut changed = bytes.to_vec();
     if let Some(last) = changed.last_mut() {
         *last ^= 1;

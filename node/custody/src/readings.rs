@@ -1,35 +1,36 @@
-//! Clock readings that the leader logs together (docs/contributing/design/log-time.md).
+//! Collects the nodes' clock readings, which the leader logs together (docs/contributing/design/log-time.md).
 
 use std::collections::BTreeMap;
 use symbolon_wire::v1;
 
-/// A reading is logged at most this long after it arrived, ms. Each node sends one a second.
-const FRESH_MS: u64 = 2_000;
+/// The maximum time between the arrival of a reading and its logging, in ms. Each node sends one reading a second.
+const READING_AGE_MS_MAX: u64 = 2_000;
 
 /// The latest clock reading of each node.
 #[derive(Debug, Default)]
 pub struct Readings {
-    heard: BTreeMap<u32, (u64, v1::Tick)>,
+    latest: BTreeMap<u32, (u64, v1::Tick)>,
 }
 
 impl Readings {
-    /// Keeps a reading if it is newer than the last one of its node. `now_ms` is of a clock that never goes back.
+    /// Stores a reading if it is newer than the last one of its node. `now_ms` comes from a monotonic clock.
     pub fn take(&mut self, tick: v1::Tick, now_ms: u64) {
         let newer = self
-            .heard
+            .latest
             .get(&tick.node)
             .is_none_or(|(_, known)| (tick.boot_counter, tick.sequence) > (known.boot_counter, known.sequence));
         if newer {
-            self.heard.insert(tick.node, (now_ms, tick));
+            self.latest.insert(tick.node, (now_ms, tick));
         }
     }
 
-    /// The readings that arrived just now. Readings that are logged together count as made together: the reading of a
-    /// node that went down with a wrong clock must not agree with another wrong clock later on.
+    /// Returns the readings that have just arrived, and drops older ones. Readings that are logged together count as
+    /// made together, so the reading of a node that went down with a wrong clock must not agree with another wrong
+    /// clock later on.
     pub fn together(&mut self, now_ms: u64) -> Vec<v1::Tick> {
-        self.heard
-            .retain(|_, (heard_ms, _)| now_ms.saturating_sub(*heard_ms) < FRESH_MS);
-        self.heard.values().map(|(_, tick)| tick.clone()).collect()
+        self.latest
+            .retain(|_, (received_ms, _)| now_ms.saturating_sub(*received_ms) < READING_AGE_MS_MAX);
+        self.latest.values().map(|(_, tick)| tick.clone()).collect()
     }
 }
 

@@ -1,4 +1,5 @@
-//! A node's part in repairs (docs/specs/repair.md): it helps another to its lost fragment, and takes back its own.
+//! A node's part in repairs (docs/specs/repair.md): it helps another node to recover a lost fragment, and recovers its
+//! own.
 
 use crate::fragments::{Holder, NoValidFragment, Released, digests};
 use crate::gate::ReleaseGrant;
@@ -11,13 +12,13 @@ use symbolon_crypto::secret::Secret;
 use symbolon_state::records::VersionRecord;
 use symbolon_state::{Fault, dealing_of};
 
-/// An own fragment that came back, sealed to be kept.
+/// A fragment that this node recovered through a repair, sealed for storage.
 #[derive(Debug)]
 pub enum Regained {
-    /// It is the one that was dealt.
+    /// The fragment matches its commitment, so it is the one that was dealt.
     Proven(SealedFragment),
-    /// It does not fit its commitment. Either an older client dealt the value, and it is right nevertheless, or a helper gave a
-    /// wrong part. Only t fragments together can show which.
+    /// The fragment does not match its commitment. Either an older client dealt the value, and the fragment is right
+    /// nevertheless, or a helper gave a wrong part. Only t fragments together can show which.
     Unproven(Bytes),
 }
 
@@ -27,17 +28,17 @@ impl Holder {
     /// # Errors
     /// [`BadRepair`] if these nodes may not repair a fragment together.
     pub fn helping(&self, repair: &Repair, epoch: u64, keys: &BTreeMap<u16, Secret<32>>) -> Result<Helping, BadRepair> {
-        let known = self.epochs().get(epoch).ok_or(BadRepair::NoHolder(self.node()))?;
+        let dealing_epoch = self.epochs().get(epoch).ok_or(BadRepair::NoHolder(self.node()))?;
         // A node that was replaced has the same fragment as its successor, and must not count beside it.
         let roster = &self.epochs().newest().roster;
-        let point = |node| roster.node(node).and_then(|_| self.epochs().point(known, node));
-        repair.helping(&known.sharing, point, self.node(), keys)
+        let point = |node| roster.node(node).and_then(|_| self.epochs().point(dealing_epoch, node));
+        repair.helping(&dealing_epoch.sharing, point, self.node(), keys)
     }
 
-    /// This node's part for one dealing, from its own fragment at rest.
+    /// Computes this node's repair part for one dealing, from its stored fragment.
     ///
     /// # Errors
-    /// [`NoValidFragment`] if that does not open.
+    /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
     pub fn part(
         &self,
         helping: &Helping,
@@ -48,7 +49,7 @@ impl Holder {
         Ok(helping.part(&digests(record)?.1, &fragment))
     }
 
-    /// As [`Self::part`], from a fragment that no commitment proves.
+    /// Computes a repair part like [`Self::part`], from a fragment that no commitment proves.
     ///
     /// # Errors
     /// [`NoValidFragment`] if it does not open.
@@ -56,13 +57,13 @@ impl Holder {
         &self,
         helping: &Helping,
         record: &VersionRecord,
-        kept: &Bytes,
+        stored: &Bytes,
     ) -> Result<RepairPart, NoValidFragment> {
-        let fragment = self.open_unproven(record, kept)?;
+        let fragment = self.open_unproven(record, stored)?;
         Ok(helping.part(&digests(record)?.1, &fragment))
     }
 
-    /// Checks the own fragment that a repair gave, and seals it.
+    /// Checks this node's fragment after a repair has recovered it, and seals it for storage.
     ///
     /// # Errors
     /// [`Fault`] if the stored dealing cannot be read.
@@ -83,17 +84,17 @@ impl Holder {
         Ok(Regained::Unproven([&session[..], &sealed].concat().into()))
     }
 
-    /// As [`Holder::release`], of a fragment that no commitment proves.
+    /// Releases a fragment like [`Holder::release`], but one that no commitment proves.
     ///
     /// # Errors
     /// [`NoValidFragment`] if it does not open.
-    pub fn release_unproven(&self, grant: ReleaseGrant, kept: &Bytes) -> Result<Released, NoValidFragment> {
-        self.open_unproven(grant.record(), kept).map(Released::of)
+    pub fn release_unproven(&self, grant: ReleaseGrant, stored: &Bytes) -> Result<Released, NoValidFragment> {
+        self.open_unproven(grant.record(), stored).map(Released::of)
     }
 
-    fn open_unproven(&self, record: &VersionRecord, kept: &Bytes) -> Result<Fragment, NoValidFragment> {
+    fn open_unproven(&self, record: &VersionRecord, stored: &Bytes) -> Result<Fragment, NoValidFragment> {
         let (sctx, dd) = digests(record)?;
-        let (session, sealed) = kept.split_first_chunk::<32>().ok_or(NoValidFragment::DoesNotOpen)?;
+        let (session, sealed) = stored.split_first_chunk::<32>().ok_or(NoValidFragment::DoesNotOpen)?;
         let sealed = SealedFragment::try_from(sealed).map_err(|_| NoValidFragment::DoesNotOpen)?;
         open_unproven_fragment(self.provider(), self.storage_key(), (&sctx, &dd), session, &sealed)
             .map_err(|_| NoValidFragment::DoesNotOpen)

@@ -12,7 +12,8 @@ use symbolon_state::records::VersionRecord;
 use symbolon_wire::statements::{ReplyLeaf, Signer};
 use symbolon_wire::v1;
 
-/// A refusal as the client sees it, with its index in the audit log and the state that it is based on.
+/// Converts a refusal into the error that the client sees, with its index in the audit log and the state that it is
+/// based on.
 pub fn refused(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     v1::Error {
         // Released clients know only a denial.
@@ -30,7 +31,7 @@ pub fn refused(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     }
 }
 
-/// The tree over one group.
+/// The Merkle tree over the replies of one audit group.
 pub struct Group {
     tree: Tree,
 }
@@ -45,29 +46,30 @@ impl Group {
         Self { tree }
     }
 
-    /// The same with the leaf of its receipt after each reply: reply i is leaf 2i.
+    /// Builds the tree with the leaf of its receipt after each reply, so that reply i is leaf 2i.
     pub fn with_receipts(leaves: &[(Hash, Hash)]) -> Self {
         let pairs: Vec<Hash> = leaves.iter().flat_map(|(reply, receipt)| [*reply, *receipt]).collect();
         Self::new(&pairs)
     }
 
-    /// The statement that the node signs for the group.
+    /// Returns the statement that the node signs for the group.
     pub fn statement(&self, signer: &Signer) -> Vec<u8> {
         signer.replies(&self.tree.root())
     }
 
-    /// The path of the reply at `index`; `None` past the end of the group.
+    /// Returns the inclusion path of the reply at `index`, or `None` past the end of the group.
     pub fn path(&self, index: u64) -> Option<Vec<Hash>> {
         self.tree.path(index).ok()
     }
 }
 
-/// Hash of one reply's leaf.
+/// Returns the hash of one reply's leaf.
 pub fn leaf(signer: &Signer, reply: &ReplyLeaf<'_>) -> Hash {
     leaf_hash(&signer.reply(reply))
 }
 
-/// Hash of the leaf of a reply to this client's request; `None` if a field of the reply has a wrong length.
+/// Returns the hash of the leaf of a reply to this client's request, or `None` if a field of the reply has a wrong
+/// length.
 pub fn leaf_of(signer: &Signer, client_key: &Hash, request_hash: &Hash, reply: &v1::ReadReply) -> Option<Hash> {
     let hash = |bytes: &Bytes| Hash::try_from(bytes.as_ref()).ok();
     let fields = ReplyLeaf {
@@ -85,13 +87,13 @@ pub fn leaf_of(signer: &Signer, client_key: &Hash, request_hash: &Hash, reply: &
     Some(leaf(signer, &fields))
 }
 
-/// Hash of the leaf of a receipt: the decision about this request is leaf `audit_index`, with this hash, of the signer's
-/// audit log.
+/// Returns the hash of a receipt's leaf. The receipt states that the decision about this request is leaf `audit_index`
+/// of the signer's audit log, and has the hash `audit_leaf`.
 pub fn receipt_leaf(signer: &Signer, request_hash: &Hash, audit_index: u64, audit_leaf: &Hash) -> Hash {
     leaf_hash(&signer.receipt(request_hash, audit_index, audit_leaf))
 }
 
-/// What a client needs of a record to open its value, besides fragments.
+/// Returns the parts of a record that a client needs, besides fragments, to open its value.
 pub fn body(record: &VersionRecord) -> v1::StoredVersion {
     v1::StoredVersion {
         suite: record.suite,

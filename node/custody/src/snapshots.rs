@@ -8,43 +8,44 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// Kept signatures of each node, those of the latest marks. The limit is per node, so that a node that signs marks that
-/// do not exist displaces only its own signatures.
-const MARKS_KEPT: usize = 8;
+/// The number of signatures that are kept of each node, for its latest snapshot marks. The limit is per node, so that a
+/// node that signs marks that do not exist displaces only its own signatures.
+const SIGNATURES_PER_NODE: usize = 8;
 
-/// What a snapshot claims to be.
+/// The description of a snapshot that nodes sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Index of its last entry.
+    /// The index of the snapshot's last entry.
     pub index: u64,
-    /// Chain value there.
+    /// The chain value at that entry.
     pub chain: Hash,
     /// Hash over all that the snapshot claims: the root of all replicated records, its term, membership and size.
     pub state_root: Hash,
 }
 
-/// Why a snapshot is refused.
+/// The reason why a snapshot is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotRefused {
-    /// Too few members vouch for it.
+    /// Too few members have signed the snapshot.
     #[error("{found} of {needed} members vouch for the snapshot at {index}")]
     TooFew {
-        /// Its index.
+        /// The index of the snapshot's last entry.
         index: u64,
-        /// How many do.
+        /// The number of members that have signed.
         found: usize,
-        /// t.
+        /// The number that is required: the threshold t.
         needed: usize,
     },
 }
 
-/// The bytes that a member signs for a claim. Incarnation is the roster version in which the cluster's log began.
+/// Returns the bytes that a member signs for a claim. The incarnation in them is the roster version in which the
+/// cluster's log began.
 pub fn statement(signer: &Signer, roster: &Roster, claim: &Claim) -> Vec<u8> {
     signer.snapshot(0, claim.index, &claim.chain, &claim.state_root, &roster.hash)
 }
 
-/// Whether `signed` is by `key` over `claim`.
-fn vouches(
+/// Returns whether `signed` is a signature by `key` over `claim`.
+fn is_signed_by(
     signed: &v1::SnapshotSignature,
     signer: &Signer,
     key: &VerifyingKey,
@@ -75,10 +76,10 @@ pub fn check(
     key_of: impl Fn(u16, u64) -> Option<VerifyingKey>,
     verify: &dyn Verify,
 ) -> Result<(), SnapshotRefused> {
-    let mut vouching: Vec<u16> = Vec::new();
+    let mut signers: Vec<u16> = Vec::new();
     for signed in &evidence.signatures {
         let Ok(node) = u16::try_from(signed.node) else { continue };
-        if node == receiver || vouching.contains(&node) || roster.node(node).is_none() {
+        if node == receiver || signers.contains(&node) || roster.node(node).is_none() {
             continue;
         }
         let signer = Signer {
@@ -89,8 +90,8 @@ pub fn check(
         let Some(key) = key_of(node, signed.boot_counter) else {
             continue;
         };
-        if vouches(signed, &signer, &key, roster, claim, verify) {
-            vouching.push(node);
+        if is_signed_by(signed, &signer, &key, roster, claim, verify) {
+            signers.push(node);
         }
     }
     let needed = usize::from(roster.threshold);
@@ -100,33 +101,34 @@ pub fn check(
     } else {
         needed
     };
-    if vouching.len() < needed {
+    if signers.len() < needed {
         return Err(SnapshotRefused::TooFew {
             index: claim.index,
-            found: vouching.len(),
+            found: signers.len(),
             needed,
         });
     }
     Ok(())
 }
 
-/// t other members signed another state than this node's.
+/// The finding that t other members signed a different state than this node did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contradiction {
-    /// The mark.
+    /// The log index of the snapshot mark.
     pub index: u64,
     /// The nodes that signed the other state, ascending.
     pub against: Vec<u16>,
 }
 
-/// Signatures collected for the latest marks.
+/// The snapshot signatures that have been collected for the latest marks.
 #[derive(Default)]
 pub struct Collected {
     by_node: BTreeMap<u16, BTreeMap<u64, v1::SnapshotSignature>>,
 }
 
 impl Collected {
-    /// Keeps a signature if it is by `key`, its node's signing key of that boot: one per node and mark.
+    /// Stores a signature if it is by `key`, the signing key of its node's boot. One signature is kept per node and
+    /// mark.
     pub fn take(&mut self, signed: v1::SnapshotSignature, roster: &Roster, key: &VerifyingKey, verify: &dyn Verify) {
         let (Ok(node), Some(claim)) = (u16::try_from(signed.node), claim_of(&signed)) else {
             return;
@@ -136,22 +138,22 @@ impl Collected {
             node,
             boot_counter: signed.boot_counter,
         };
-        // Signatures are passed on unchanged, so a field that they do not cover must not have any length that its
-        // sender likes.
+        // Signatures are passed on unchanged, so the sender must not be able to choose the length of a field that they
+        // do not cover.
         if signed.roster_hash != roster.hash[..] || roster.node(node).is_none() {
             return;
         }
-        if !vouches(&signed, &signer, key, roster, &claim, verify) {
+        if !is_signed_by(&signed, &signer, key, roster, &claim, verify) {
             return;
         }
         let marks = self.by_node.entry(node).or_default();
         marks.insert(signed.index, signed);
-        while marks.len() > MARKS_KEPT {
+        while marks.len() > SIGNATURES_PER_NODE {
             marks.pop_first();
         }
     }
 
-    /// The signatures that vouch for `claim`.
+    /// Returns the collected signatures over `claim`.
     pub fn evidence(&self, claim: &Claim) -> v1::SnapshotEvidence {
         let signed = self.by_node.values().filter_map(|marks| marks.get(&claim.index));
         let signatures = signed
@@ -161,31 +163,32 @@ impl Collected {
         v1::SnapshotEvidence { signatures }
     }
 
-    /// The newest mark at which t other members signed one state and `own` signed another. If their logs are equal,
-    /// `own` has applied its log differently. Fewer than t prove nothing: the members that differ may be wrong.
+    /// Returns the newest mark at which t other members signed one state and `own` signed another. If their logs are
+    /// equal, `own` has applied its log differently. Fewer than t members prove nothing, because they may be wrong
+    /// themselves.
     pub fn contradicted(&self, own: u16, threshold: u16) -> Option<Contradiction> {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OtherStateIgnored.on() {
             return None;
         }
-        let mine = self.by_node.get(&own)?.values().rev();
-        let mut claims = mine.filter_map(claim_of);
-        claims.find_map(|mine| {
+        let own_signatures = self.by_node.get(&own)?.values().rev();
+        let mut claims = own_signatures.filter_map(claim_of);
+        claims.find_map(|own_claim| {
             let others = self.by_node.iter().filter(|(node, _)| **node != own);
-            let signed = others.filter_map(|(node, marks)| Some((*node, claim_of(marks.get(&mine.index)?)?)));
-            let differing: Vec<(u16, Claim)> = signed.filter(|(_, claim)| *claim != mine).collect();
-            differing.iter().find_map(|(_, one)| {
-                let alike = differing.iter().filter(|(_, claim)| claim == one);
-                let against: Vec<u16> = alike.map(|(node, _)| *node).collect();
+            let signed = others.filter_map(|(node, marks)| Some((*node, claim_of(marks.get(&own_claim.index)?)?)));
+            let differing: Vec<(u16, Claim)> = signed.filter(|(_, claim)| *claim != own_claim).collect();
+            differing.iter().find_map(|(_, candidate)| {
+                let matching = differing.iter().filter(|(_, claim)| claim == candidate);
+                let against: Vec<u16> = matching.map(|(node, _)| *node).collect();
                 (against.len() >= usize::from(threshold)).then_some(Contradiction {
-                    index: mine.index,
+                    index: own_claim.index,
                     against,
                 })
             })
         })
     }
 
-    /// All kept signatures, to pass on.
+    /// Returns all stored signatures, to pass them on to other nodes.
     pub fn all(&self) -> Vec<v1::SnapshotSignature> {
         self.by_node
             .values()

@@ -1,7 +1,7 @@
-//! A node as the witness of the others' audit logs (docs/specs/audit.md; C2SP tlog-witness). It cosigns a checkpoint
-//! only if that extends the last one of the same log that it cosigned, and remembers it durably before the cosignature
-//! leaves. A log with two different trees of one size is forked: the witness keeps both notes, and cosigns nothing of
-//! that log again.
+//! A node as the witness of the other nodes' audit logs (docs/specs/audit.md; C2SP tlog-witness). It cosigns a
+//! checkpoint only if the checkpoint extends the last one that it cosigned for the same log, and stores it durably
+//! before it sends the cosignature. A log with two different trees of one size is forked: the witness keeps both notes,
+//! and never cosigns for that log again.
 //!
 //! It remembers one note of each log, and two more of a forked one, however much the log sends.
 
@@ -18,10 +18,10 @@ use symbolon_crypto::witness::{Judged, TreeHead, judge};
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::{audit, v1};
 
-/// Longest accepted note, bytes: origin, size, root, and one signature.
+/// The maximum size of a note, in bytes: origin, size, root, and one signature.
 pub const NOTE_BYTES_MAX: usize = 512;
 
-/// The witness's memory. Everything is durable when a call returns.
+/// The witness's persistent storage. Everything is durable when a call returns.
 pub trait Memory {
     /// Replaces the remembered note of a log with its newest one.
     fn remember(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NotRemembered>> + Send;
@@ -34,20 +34,20 @@ pub trait Memory {
     ) -> impl Future<Output = Result<(), NotRemembered>> + Send;
 }
 
-/// The memory cannot store the note, so nothing is cosigned.
+/// The error for a note that could not be stored. Nothing is cosigned in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("what is cosigned cannot be remembered: {reason}")]
 pub struct NotRemembered {
-    /// What storage says.
+    /// The error message from storage.
     pub reason: String,
 }
 
-/// The answer to an offer.
+/// The witness's answer to a request to cosign a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The signature line.
+    /// The checkpoint was cosigned. This is the signature line.
     Cosigned(String),
-    /// Not cosigned. This is the remembered note of the log, empty if there is none.
+    /// The checkpoint was not cosigned. This is the stored note of the log, or empty if there is none.
     Known(Bytes),
     /// The log is forked: two notes, both signed by it. Returned once; later offers are only refused.
     Forked {
@@ -58,7 +58,7 @@ pub enum Answer {
     },
 }
 
-/// Why an offer is refused without an [`Answer`].
+/// The reason why a request to cosign is rejected without an [`Answer`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// A note is invalid, or not signed by the log.
@@ -70,12 +70,12 @@ pub enum Refused {
     /// The log was caught with two histories.
     #[error("this log is forked")]
     Forked,
-    /// What was offered cannot be remembered, so it is not cosigned.
+    /// The offered note cannot be stored, so it is not cosigned.
     #[error(transparent)]
     Memory(#[from] NotRemembered),
 }
 
-/// What a cosignature is made with.
+/// The name, key and time with which a cosignature is made.
 #[derive(Debug, Clone, Copy)]
 pub struct Cosigner<'a> {
     /// The witness's name.
@@ -92,11 +92,12 @@ struct StoredCheckpoint {
     head: TreeHead,
 }
 
-/// What one node remembers of the others' logs.
+/// A node's state as a witness: the last checkpoint that it cosigned for each other node's audit log, and the forked
+/// logs.
 #[derive(Debug)]
 pub struct Witness {
     cluster: ClusterId,
-    kept: BTreeMap<u16, StoredCheckpoint>,
+    last_cosigned: BTreeMap<u16, StoredCheckpoint>,
     forked: BTreeMap<u16, (Bytes, Bytes)>,
 }
 
@@ -104,32 +105,32 @@ impl Witness {
     /// Restores the witness from what [`Memory`] holds.
     ///
     /// # Errors
-    /// [`BadCheckpoint`] if what was remembered is no note: the memory is damaged.
+    /// [`BadCheckpoint`] if a stored note does not parse, which means that the storage is damaged.
     pub fn restore(
         cluster: ClusterId,
         notes: impl IntoIterator<Item = (u16, Bytes)>,
         forked: impl IntoIterator<Item = (u16, (Bytes, Bytes))>,
     ) -> Result<Self, BadCheckpoint> {
-        let kept = |(log, note): (u16, Bytes)| {
+        let parse = |(log, note): (u16, Bytes)| {
             let head = Checkpoint::read_unverified(&note)?.head();
             Ok((log, StoredCheckpoint { note, head }))
         };
         Ok(Self {
             cluster,
-            kept: notes.into_iter().map(kept).collect::<Result<_, _>>()?,
+            last_cosigned: notes.into_iter().map(parse).collect::<Result<_, _>>()?,
             forked: forked.into_iter().collect(),
         })
     }
 
-    /// Logs that were caught with two histories.
+    /// Returns the logs that were caught with two histories.
     pub fn forked(&self) -> impl Iterator<Item = u16> {
         self.forked.keys().copied()
     }
 
-    /// The remembered note of a log; empty if there is none.
+    /// Returns the stored note of a log, or empty bytes if there is none.
     #[must_use]
     pub fn known(&self, log: u16) -> Bytes {
-        self.kept.get(&log).map(|kept| kept.note.clone()).unwrap_or_default()
+        self.last_cosigned.get(&log).map(|stored| stored.note.clone()).unwrap_or_default()
     }
 
     /// Answers an offer of the node `log`, whose notes must be signed by `key`. Offers are handled one after the other:
@@ -165,7 +166,7 @@ impl Witness {
             false => Some(read(&offer.start)?),
         };
         let proof = proof(&offer.consistency).ok_or(Refused::Proof)?;
-        let known = self.kept.get(&log).map(|kept| kept.head);
+        let known = self.last_cosigned.get(&log).map(|stored| stored.head);
         match judge(known, start, offered, &proof) {
             Judged::Extends => {
                 let note = offer.checkpoint.clone();
@@ -177,7 +178,7 @@ impl Witness {
                     remembered
                 };
                 remembered?;
-                self.kept.insert(log, StoredCheckpoint { note, head: offered });
+                self.last_cosigned.insert(log, StoredCheckpoint { note, head: offered });
             }
             Judged::Same => {}
             Judged::Behind | Judged::OtherStart | Judged::Unproved => return Ok(Answer::Known(self.known(log))),
@@ -199,7 +200,7 @@ impl Witness {
     }
 }
 
-/// The hashes of a proof; `None` if one is invalid, or there are too many.
+/// Parses the hashes of a proof. Returns `None` if one is invalid, or there are too many.
 #[must_use]
 pub fn proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
     if hashes.len() > PROOF_HASHES_MAX {
@@ -213,7 +214,7 @@ pub fn proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
 pub struct Collecting {
     cluster: ClusterId,
     note: String,
-    by: Vec<u16>,
+    cosigners: Vec<u16>,
 }
 
 impl Collecting {
@@ -223,7 +224,7 @@ impl Collecting {
         Self {
             cluster,
             note,
-            by: Vec::new(),
+            cosigners: Vec::new(),
         }
     }
 
@@ -238,23 +239,23 @@ impl Collecting {
         line: &str,
         verify: &(impl Verify + ?Sized),
     ) -> Result<(), BadCheckpoint> {
-        if self.by.contains(&node) {
+        if self.cosigners.contains(&node) {
             return Ok(());
         }
         let note = attach(&self.note, line)?;
         verify_cosignature(note.as_bytes(), &audit::witness(self.cluster, node), key, verify)?;
         self.note = note;
-        self.by.push(node);
+        self.cosigners.push(node);
         Ok(())
     }
 
-    /// The number of nodes that have cosigned.
+    /// Returns the number of nodes that have cosigned.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.by.len()
+        self.cosigners.len()
     }
 
-    /// The note with their cosignatures.
+    /// Returns the note with the cosignatures collected so far.
     #[must_use]
     pub fn note(&self) -> &str {
         &self.note
