@@ -11,7 +11,7 @@ use symbolon_run::bindings;
 pub fn dotenv(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (parsed, references) = (
-        dotenv::parse_beside(&text, Vec::new()),
+        dotenv::parse_with_preset(&text, Vec::new()),
         bindings::of_text(&text, Path::new(".env")),
     );
     assert!(parsed.is_ok() || references.is_err());

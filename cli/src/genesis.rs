@@ -42,7 +42,8 @@ impl Draft {
 
     fn from_message(message: v1::Roster) -> Result<Self, Error> {
         let hash = Roster::check_body(message.body.clone()).map_err(|error| to_cli_error(&error))?;
-        let body = v1::RosterBody::decode(message.body.clone()).map_err(|_| to_cli_error(&RosterError::NotCanonical))?;
+        let body =
+            v1::RosterBody::decode(message.body.clone()).map_err(|_| to_cli_error(&RosterError::NotCanonical))?;
         Ok(Self { message, body, hash })
     }
 
@@ -99,8 +100,13 @@ impl Draft {
     /// Returns the names of the operators, and then of the nodes, that have not signed yet.
     pub(crate) fn missing(&self) -> Vec<String> {
         let operators = self.body.operators.iter();
-        let operators =
-            operators.filter(|operator| !self.message.operators.iter().any(|signature| signature.operator == operator.id));
+        let operators = operators.filter(|operator| {
+            !self
+                .message
+                .operators
+                .iter()
+                .any(|signature| signature.operator == operator.id)
+        });
         let nodes = self.body.nodes.iter();
         let nodes = nodes.filter(|node| !self.message.nodes.iter().any(|signature| signature.node == node.index));
         let names = operators.map(|operator| operator.name.clone());

@@ -7,7 +7,9 @@ use zeroize::Zeroizing;
 pub(crate) fn lines(name: &str, value: &str) -> Zeroizing<String> {
     // The delimiter is random, so that no value contains it.
     let delimiter = format!("end-{}", hex::encode(rand::random::<[u8; 16]>()));
-    let mut lines = Zeroizing::new(String::with_capacity(name.len() + 2 * delimiter.len() + value.len() + 5));
+    let mut lines = Zeroizing::new(String::with_capacity(
+        name.len() + 2 * delimiter.len() + value.len() + 5,
+    ));
     for part in [name, "<<", &delimiter, "\n", value, "\n", &delimiter, "\n"] {
         lines.push_str(part);
     }

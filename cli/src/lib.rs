@@ -48,7 +48,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn to_exit_code(result: Result<u8, Error>) -> ExitCode {
     match result {
         Ok(code) => {
-            child::end_as_interrupted(code);
+            child::exit_if_interrupted(code);
             ExitCode::from(code)
         }
         Err(error) => {

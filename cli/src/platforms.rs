@@ -315,7 +315,10 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectCl
         let repository: Repository = fetch_json(&format!("{base}/repos/{text}"), token, text, next).await?;
         return Ok(ids(
             repository.full_name,
-            [("repository_id", repository.id), ("repository_owner_id", repository.owner.id)],
+            [
+                ("repository_id", repository.id),
+                ("repository_owner_id", repository.owner.id),
+            ],
         ));
     }
     if identifies_by("project_id") {
@@ -392,7 +395,11 @@ async fn fetch_json<T: serde::de::DeserializeOwned>(
     name: &str,
     next: &'static str,
 ) -> Result<T, Error> {
-    let failed = |reason: String| local(format!("the id of {name} is not known")).because(reason).next(next);
+    let failed = |reason: String| {
+        local(format!("the id of {name} is not known"))
+            .because(reason)
+            .next(next)
+    };
     let authorization = token.map(|token| format!("Bearer {token}"));
     let response = get(Get {
         url,

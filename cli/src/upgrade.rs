@@ -30,7 +30,9 @@ pub(crate) async fn explain_outdated_nodes<T>(client: &Client, result: Result<T,
             ) =>
         {
             Err(match describe_outdated_nodes(client).await {
-                Some(outdated) if matches!(error.code, Code::OutcomeUnknown | Code::NoQuorum) => error.because(outdated),
+                Some(outdated) if matches!(error.code, Code::OutcomeUnknown | Code::NoQuorum) => {
+                    error.because(outdated)
+                }
                 Some(outdated) => error
                     .because(outdated)
                     .next("upgrade these nodes, then try again: docs/operations/upgrade.md"),

@@ -426,7 +426,7 @@ impl Town {
             }
             NodeChange::Moves => {
                 self.world.cluster.stop(node).await.unwrap();
-                self.world.cluster.rehouse(node).unwrap();
+                self.world.cluster.move_to_new_port(node).unwrap();
                 self.move_too_early();
                 self.follow().await;
                 self.change_nodes(&["move"]);

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use symbolon_accounts::lease::Lender;
+use symbolon_accounts::lease::LeaseSession;
 use symbolon_accounts::records::database;
 use symbolon_gateway::records::Cluster;
 use tokio::task::JoinSet;
@@ -38,7 +38,7 @@ async fn no_account_outlives_a_crash(server: impl Live) {
     let record = database(&Cluster::new(world.cluster.operator().await.unwrap()), "main")
         .await
         .unwrap();
-    let mut lender = Lender::log_in("main", &record, server.address()).await.unwrap();
+    let mut lender = LeaseSession::log_in("main", &record, server.address()).await.unwrap();
     let (mut ends, mut longest) = (BTreeMap::new(), Duration::ZERO);
     // Whether accounts are left.
     let mut look = async || {

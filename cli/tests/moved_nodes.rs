@@ -38,7 +38,7 @@ async fn nodes_move_one_after_another() {
     assert!(text(&world.run(&["node", "move"]).stderr).contains("every node is where the others look for it"));
     for node in [1, 2, 3] {
         world.cluster.stop(node).await.unwrap();
-        world.cluster.rehouse(node).unwrap();
+        world.cluster.move_to_new_port(node).unwrap();
         world.cluster.start(node).unwrap();
         world.cluster.wait_ready(READY_WITHIN).await.unwrap();
         reads(&program).await;
@@ -73,7 +73,7 @@ async fn the_clocks_of_nodes_that_have_run_for_long_count_right_after_a_change_o
     })
     .await;
     world.cluster.stop(3).await.unwrap();
-    world.cluster.rehouse(3).unwrap();
+    world.cluster.move_to_new_port(3).unwrap();
     world.cluster.start(3).unwrap();
     world.cluster.wait_ready(READY_WITHIN).await.unwrap();
     world.ok(&["node", "move", "--yes"]);
@@ -99,7 +99,7 @@ async fn all_nodes_move_at_once() {
     world.put("prod/key", b"value");
     world.cluster.stop_all().await.unwrap();
     for node in [1, 2, 3] {
-        world.cluster.rehouse(node).unwrap();
+        world.cluster.move_to_new_port(node).unwrap();
     }
     for node in [1, 2, 3] {
         let path = world.cluster.paths().config(node);

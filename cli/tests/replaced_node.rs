@@ -190,7 +190,7 @@ async fn a_disk_from_before_a_replacement_a_restart_and_a_move_finds_the_others(
     let entry = newcomer(&mut world, 4, "local-3").await;
     world.ok(&["node", "replace", "3", &entry, "--yes"]);
     world.cluster.stop(2).await.unwrap();
-    world.cluster.rehouse(2).unwrap();
+    world.cluster.move_to_new_port(2).unwrap();
     world.cluster.start(2).unwrap();
     until_ready(&world, 2).await;
     world.ok(&["node", "move", "--yes"]);

@@ -9,7 +9,7 @@ use crate::follow::follow;
 use crate::identity::Identity;
 use crate::limits::{BOOTING_RETRY_PAUSE, COMMANDS_BYTES_MAX, LEADERLESS_WITHIN};
 use crate::link;
-use crate::node::{SharedContext, Node};
+use crate::node::{Node, SharedContext};
 use crate::random;
 use crate::session::Sessions;
 use crate::slow_answers::HedgeDelays;
@@ -294,7 +294,11 @@ impl Inner {
 
     /// Returns the state with which to retry a failed call, or `None` if a retry cannot help. It helps if the cluster's
     /// nodes have changed meanwhile, or are just starting.
-    pub(crate) async fn state_for_retry(self: &Arc<Self>, error: &Error, until: tokio::time::Instant) -> Option<Arc<Self>> {
+    pub(crate) async fn state_for_retry(
+        self: &Arc<Self>,
+        error: &Error,
+        until: tokio::time::Instant,
+    ) -> Option<Arc<Self>> {
         let is_transient = matches!(
             error.code,
             Code::NoQuorum
@@ -459,7 +463,9 @@ pub(crate) async fn fetch_roster(
             let connection = connection.map_err(|error| Error::new(error.code(), error.to_string()))?;
             let followed = follow(&connection, &pinned, within).await;
             let newer = followed.and_then(|rosters| match known_version {
-                Some(known_version) if rosters.newest().version <= known_version => Err("it knows no newer roster".to_owned()),
+                Some(known_version) if rosters.newest().version <= known_version => {
+                    Err("it knows no newer roster".to_owned())
+                }
                 _ => Ok(rosters),
             });
             newer.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))

@@ -165,7 +165,14 @@ impl Inner {
     ) -> Result<NodeOutcome, Failure> {
         let (respond, answer) = oneshot::channel();
         let pair = (node.index, claimant);
-        if self.questions.add(pair, OutcomeQuery { command, index, respond }) {
+        if self.questions.add(
+            pair,
+            OutcomeQuery {
+                command,
+                index,
+                respond,
+            },
+        ) {
             let inner = self.clone();
             tokio::spawn(async move { inner.send_queued_queries(node, pair).await });
         }
@@ -213,7 +220,10 @@ async fn wait_until_abandoned(waiting: &mut [OutcomeQuery]) {
 fn contradiction(recorded: &v1::RecordedOutcome, state_index: u64) -> Failure {
     let message = match &recorded.outcome {
         None => format!("has no record of it up to log index {state_index}"),
-        Some(outcome) => format!("has recorded a different outcome for it, at log index {}", outcome.index),
+        Some(outcome) => format!(
+            "has recorded a different outcome for it, at log index {}",
+            outcome.index
+        ),
     };
     Failure::Unanswered(Error::new(Code::OutcomeUnknown, message))
 }

@@ -280,7 +280,9 @@ fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
         .as_ref()
         .and_then(|chain| chain.first())
         .ok_or("no certificate was shown")?;
-    Leaf::parse(leaf).map(|leaf| leaf.key).map_err(|error| error.to_string())
+    Leaf::parse(leaf)
+        .map(|leaf| leaf.key)
+        .map_err(|error| error.to_string())
 }
 
 /// Builds the QUIC configuration, with a new certificate for each connection, so that no client runs longer than its
@@ -291,8 +293,11 @@ fn quic_config(
     protocol: &[u8],
 ) -> Result<quinn::ClientConfig, DialError> {
     let config_error = |why: String| DialError::Configuration { why };
-    let certificate = identity.certificate().map_err(|error| config_error(error.message.clone()))?;
-    let tls = client_config(certificate, protocol, expected, Arc::new(AwsLc)).map_err(|error| config_error(error.to_string()))?;
+    let certificate = identity
+        .certificate()
+        .map_err(|error| config_error(error.message.clone()))?;
+    let tls = client_config(certificate, protocol, expected, Arc::new(AwsLc))
+        .map_err(|error| config_error(error.to_string()))?;
     let quic = QuicClientConfig::try_from(tls).map_err(|error| config_error(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(quic));
     let mut transport = TransportConfig::default();

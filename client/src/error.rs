@@ -201,7 +201,9 @@ impl Error {
     fn from_node_text(code: u32, message: &str, because: Vec<String>, next: &str, audit: Option<(u16, u64)>) -> Self {
         let mut error = match Code::from_number(code) {
             Some(code) => Self::new(code, sanitize(message)),
-            None => Self::new(Code::Internal, sanitize(message)).because(format!("the node gave the unknown code {code}")),
+            None => {
+                Self::new(Code::Internal, sanitize(message)).because(format!("the node gave the unknown code {code}"))
+            }
         };
         error
             .0

@@ -7,7 +7,8 @@ use crate::error::{Error, Misdeed};
 use crate::hello::{self, BadHello, Boot};
 use crate::identity::Identity;
 use crate::limits::{
-    ASKED_LAST_FOR, BOOTING_FOR, LOGIN_LIFETIME_MAX, LOGIN_LIFETIME_MIN, LOGIN_RENEWAL_MARGIN, LOGIN_TIMEOUT, REDIAL_AFTER, SILENT_FOR,
+    ASKED_LAST_FOR, BOOTING_FOR, LOGIN_LIFETIME_MAX, LOGIN_LIFETIME_MIN, LOGIN_RENEWAL_MARGIN, LOGIN_TIMEOUT,
+    REDIAL_AFTER, SILENT_FOR,
 };
 use crate::link::{self, Link, NoAnswer};
 use crate::query::encode;
@@ -252,7 +253,11 @@ impl Node {
         Error::new(Code::Timeout, message)
     }
 
-    async fn exchange(&self, live: &NodeConnection, request: Bytes) -> Result<(v1::Response, Option<ReleasedFragment>), Failure> {
+    async fn exchange(
+        &self,
+        live: &NodeConnection,
+        request: Bytes,
+    ) -> Result<(v1::Response, Option<ReleasedFragment>), Failure> {
         let lost = |cause: &dyn std::fmt::Display| {
             let message = format!("the connection to node {} was lost", self.index);
             Error::new(Code::Unreachable, message).because(cause.to_string())
@@ -361,9 +366,14 @@ impl Node {
         };
         let is_in_roster = |host: &String| self.net.roster.nodes.iter().any(|node| node.address == *host);
         let mut dialling = JoinSet::new();
-        let moved_address = self.moved_address.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let moved_address = self
+            .moved_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         // If another node answers there, nodes may have swapped their addresses.
-        let may_be_swapped = |host: &String| roster_address_error.code == Code::NotTheNode && *host != self.member.address;
+        let may_be_swapped =
+            |host: &String| roster_address_error.code == Code::NotTheNode && *host != self.member.address;
         let fallback = self
             .net
             .fallback
@@ -414,7 +424,8 @@ impl Node {
             }
             hello::to_error(self.index, &reason)
         })?;
-        self.highest_boot_seen.fetch_max(boot.signer.boot_counter, Ordering::AcqRel);
+        self.highest_boot_seen
+            .fetch_max(boot.signer.boot_counter, Ordering::AcqRel);
         let until = match net.identity.tokens() {
             Some(tokens) => {
                 let login = self.log_in(&linked.link, tokens.as_ref());
@@ -446,8 +457,9 @@ impl Node {
         };
         let sent_at = Instant::now();
         let result = link.exchange(encode(Kind::Login(login)), RESPONSE_BYTES_MAX).await;
-        let lost =
-            |reason: String| Error::new(Code::Unreachable, format!("node {} does not answer", self.index)).because(reason);
+        let lost = |reason: String| {
+            Error::new(Code::Unreachable, format!("node {} does not answer", self.index)).because(reason)
+        };
         let frame = result.map_err(|error| lost(error.to_string()))?;
         let (response, _) = decode_response(frame).map_err(|error| lost(error.to_string()))?;
         match response.result {
@@ -456,7 +468,10 @@ impl Node {
                 let remaining = Duration::from_millis(login.expires_ms.saturating_sub(now_ms));
                 *self.net.login.lock().unwrap_or_else(PoisonError::into_inner) = Some(login);
                 // A request that is under way may take as long as a watch waits.
-                Ok(sent_at + remaining.saturating_sub(LOGIN_RENEWAL_MARGIN).clamp(LOGIN_LIFETIME_MIN, LOGIN_LIFETIME_MAX))
+                Ok(sent_at
+                    + remaining
+                        .saturating_sub(LOGIN_RENEWAL_MARGIN)
+                        .clamp(LOGIN_LIFETIME_MIN, LOGIN_LIFETIME_MAX))
             }
             Some(Answer::Error(error)) => Err(Error::from_node(self.index, error)),
             _ => Err(Error::at_fault(self.index, Misdeed::NotAnAnswer)),
@@ -548,7 +563,11 @@ impl LatencyEstimate {
 
     fn record_answer(&self, started: Instant, took: Duration) {
         let (previous, sample) = (self.decayed_average(started), micros(took));
-        let average = if previous == 0 { sample } else { (previous * 7 + sample) / 8 };
+        let average = if previous == 0 {
+            sample
+        } else {
+            (previous * 7 + sample) / 8
+        };
         self.answer_us.store(average, Ordering::Relaxed);
         self.measured_ms.store(millis(started.elapsed()), Ordering::Relaxed);
     }
@@ -571,7 +590,10 @@ impl LatencyEstimate {
 
     fn rank(&self, started: Instant) -> (bool, u64) {
         let failing = millis(started.elapsed()) < self.penalty_until_ms.load(Ordering::Relaxed);
-        (failing, self.decayed_average(started).max(self.rtt_us.load(Ordering::Relaxed)))
+        (
+            failing,
+            self.decayed_average(started).max(self.rtt_us.load(Ordering::Relaxed)),
+        )
     }
 }
 
@@ -614,7 +636,9 @@ impl RequestTimer {
 impl Drop for RequestTimer {
     fn drop(&mut self) {
         if !self.done {
-            self.node.pace.record_abandoned(self.node.net.started, self.since.elapsed());
+            self.node
+                .pace
+                .record_abandoned(self.node.net.started, self.since.elapsed());
             self.node.probe_connection(&self.live, self.received);
         }
     }
@@ -635,7 +659,11 @@ mod tests {
     #[test]
     fn a_node_that_failed_is_asked_last_and_a_slow_one_later() {
         let started = Instant::now();
-        let (quick, slow, failed) = (LatencyEstimate::default(), LatencyEstimate::default(), LatencyEstimate::default());
+        let (quick, slow, failed) = (
+            LatencyEstimate::default(),
+            LatencyEstimate::default(),
+            LatencyEstimate::default(),
+        );
         quick.record_answer(started, Duration::from_millis(1));
         slow.record_answer(started, Duration::from_millis(20));
         failed.record_answer(started, Duration::from_micros(10));

@@ -346,7 +346,9 @@ impl Client {
             true => answer,
             false => v1::LostFragmentsReply::default(),
         };
-        answers.map(|(node, answer)| (node, answer.map(only_unproven))).collect()
+        answers
+            .map(|(node, answer)| (node, answer.map(only_unproven)))
+            .collect()
     }
 
     async fn fragments(&self, unproven: bool) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
@@ -439,7 +441,9 @@ pub(crate) fn encode(kind: Kind) -> Bytes {
 pub(crate) async fn ask<T: FromAnswer>(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<T, Failure> {
     let was_connected = node.connected();
     let response = match node.request(bytes.clone(), within).await {
-        Err(failure) if was_connected && failure.error().code == Code::Unreachable => node.request(bytes, within).await?,
+        Err(failure) if was_connected && failure.error().code == Code::Unreachable => {
+            node.request(bytes, within).await?
+        }
         response => response?,
     };
     T::of(response.answer).ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
@@ -591,13 +595,21 @@ impl Inner {
     }
 
     /// Returns the first usable answer, and the node that gave it. `operation` names the operation in error messages.
-    pub(crate) async fn ask_any<T: FromAnswer>(self: &Arc<Self>, operation: &str, kind: Kind) -> Result<(u16, T), Error> {
+    pub(crate) async fn ask_any<T: FromAnswer>(
+        self: &Arc<Self>,
+        operation: &str,
+        kind: Kind,
+    ) -> Result<(u16, T), Error> {
         let bytes = &encode(kind);
         self.with_retries(|inner| async move { inner.first_answer_of_round(operation, bytes).await })
             .await
     }
 
-    async fn first_answer_of_round<T: FromAnswer>(self: &Arc<Self>, operation: &str, bytes: &Bytes) -> Result<(u16, T), Error> {
+    async fn first_answer_of_round<T: FromAnswer>(
+        self: &Arc<Self>,
+        operation: &str,
+        bytes: &Bytes,
+    ) -> Result<(u16, T), Error> {
         let within = self.net.options.request_timeout;
         let send = |node| ask::<T>(node, bytes.clone(), within);
         let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
@@ -647,16 +659,20 @@ impl Inner {
         loop {
             let nonce: [u8; 32] = random::bytes();
             let bytes = encode(kind(Bytes::copy_from_slice(&nonce), min_index));
-            match self.agreement_round(operation, bytes, min_index, is_first_round).await? {
+            match self
+                .agreement_round(operation, bytes, min_index, is_first_round)
+                .await?
+            {
                 RoundResult::Agreed(reply) => return Ok(reply),
                 RoundResult::Behind { highest, shown } => {
                     let now = Instant::now();
                     if now >= *fresh_by.get_or_insert(now + FRESH_WITHIN) {
-                        return Err(
-                            Error::new(Code::NotFresh, format!("cannot {operation}: nodes do not agree in time"))
-                                .because(shown)
-                                .next("symbolon status"),
-                        );
+                        return Err(Error::new(
+                            Code::NotFresh,
+                            format!("cannot {operation}: nodes do not agree in time"),
+                        )
+                        .because(shown)
+                        .next("symbolon status"));
                     }
                     if highest <= min_index {
                         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -715,7 +731,9 @@ impl Inner {
                     }
                 }
                 Agreement::Split if round.has_pending() => {}
-                Agreement::Split if is_first_round && highest > min_index => return Ok(lagging_result(&answers, highest)),
+                Agreement::Split if is_first_round && highest > min_index => {
+                    return Ok(lagging_result(&answers, highest));
+                }
                 Agreement::Split => {
                     if !round.ask(send) {
                         return Ok(lagging_result(&answers, highest));

@@ -68,7 +68,10 @@ impl Client {
             news,
             ..v1::RightsRequest::default()
         };
-        let mut requests: FuturesUnordered<_> = positions.clone().map(|position| self.fetch_known(position, first.clone())).collect();
+        let mut requests: FuturesUnordered<_> = positions
+            .clone()
+            .map(|position| self.fetch_known(position, first.clone()))
+            .collect();
         // If this request has failed, the first answer of each node counts as a change.
         let known = requests.next().await.and_then(Result::ok).unwrap_or_default();
         let (notify, receiver) = watch::channel(());
@@ -128,7 +131,10 @@ impl Client {
     /// [`Code::ApprovalMissing`], [`Code::Denied`]; node errors as for [`Client::get`].
     pub async fn may(&self, change: Intent, path: &str, purpose: &str) -> Result<(), Error> {
         let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
-        self.inner().resolve_with_purpose(&path, change, purpose).await.map(drop)
+        self.inner()
+            .resolve_with_purpose(&path, change, purpose)
+            .await
+            .map(drop)
     }
 
     /// Returns the access attempts that this client may approve, collected from all nodes. A lying node can only add
@@ -152,7 +158,8 @@ impl Client {
                 Ok(Some(Ok(reply))) => {
                     answered += 1;
                     for attempt in reply.attempts {
-                        attempts.entry((attempt.holder.clone(), attempt.action.clone(), attempt.path.clone()))
+                        attempts
+                            .entry((attempt.holder.clone(), attempt.action.clone(), attempt.path.clone()))
                             .or_insert(attempt);
                     }
                 }

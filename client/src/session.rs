@@ -77,7 +77,11 @@ impl Sessions {
         *slot = None;
         let created_at = Instant::now();
         let session = Arc::new(create(client)?);
-        Ok(SessionForWrite::First(UnopenedSession { session, created_at, slot }))
+        Ok(SessionForWrite::First(UnopenedSession {
+            session,
+            created_at,
+            slot,
+        }))
     }
 
     /// Stops using a session that the cluster rejected.

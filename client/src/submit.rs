@@ -11,7 +11,7 @@ use crate::node::{Failure, Node};
 use crate::random;
 use crate::round::{Event, Round};
 use crate::slow_answers::HedgeDelay;
-use crate::verdict::{AttemptSummary, is_about_request, error_from_failures, refusal};
+use crate::verdict::{AttemptSummary, error_from_failures, is_about_request, refusal};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -168,7 +168,9 @@ impl Inner {
                 };
                 let Err(contradictions) = confirmed else {
                     let reached = if requested_level == level {
-                        inner.confirm_level(requested_level, &bytes, (node, &recorded), offered_until).await
+                        inner
+                            .confirm_level(requested_level, &bytes, (node, &recorded), offered_until)
+                            .await
                     } else {
                         Err(None)
                     };
@@ -265,7 +267,10 @@ impl Inner {
     fn timing_for(&self, bytes: &Bytes) -> (Duration, &HedgeDelay) {
         let options = &self.net.options;
         match bytes.len() > COMMAND_LARGE_FROM {
-            true => (options.request_timeout.max(LARGE_WITHIN), &self.hedge_delays.large_commands),
+            true => (
+                options.request_timeout.max(LARGE_WITHIN),
+                &self.hedge_delays.large_commands,
+            ),
             false => (options.request_timeout, &self.hedge_delays.commands),
         }
     }
@@ -349,7 +354,13 @@ fn encode_submission(command: &v1::Command, level: Level) -> Bytes {
 }
 
 /// Converts the recorded outcome for the caller.
-fn settle(operation: &str, command: &v1::Command, node: u16, recorded: Recorded, may_be_proposed: bool) -> Result<Settled, Error> {
+fn settle(
+    operation: &str,
+    command: &v1::Command,
+    node: u16,
+    recorded: Recorded,
+    may_be_proposed: bool,
+) -> Result<Settled, Error> {
     match recorded {
         Recorded::Done(submitted) => Ok(Settled::Done(submitted)),
         // Apply checks these before it looks up the nonce, so an earlier copy may have been applied all the same.
@@ -454,7 +465,8 @@ impl Recorded {
         match self {
             Self::Done(done) => {
                 let hash = done.record_hash.as_ref().map_or(&[][..], |hash| &hash[..]);
-                let is_same_result = outcome.code == 0 && outcome.version == done.version && outcome.record_hash == hash;
+                let is_same_result =
+                    outcome.code == 0 && outcome.version == done.version && outcome.record_hash == hash;
                 // A repeated command may be reported at its own index, if the node keeps no chain value for the first
                 // one.
                 let is_same_index = outcome.index == done.index || done.repeated && outcome.index < done.index;
@@ -476,7 +488,10 @@ fn unconfirmed_claim(recorded: &Recorded) -> Failure {
         Recorded::Done(_) => "says that it was applied",
         Recorded::Refused { .. } => "says that it was refused",
     };
-    let message = format!("{message} at log index {}, which too few others confirm", recorded.index());
+    let message = format!(
+        "{message} at log index {}, which too few others confirm",
+        recorded.index()
+    );
     Failure::Unanswered(Error::new(Code::OutcomeUnknown, message))
 }
 
@@ -539,8 +554,11 @@ fn may_have_been_proposed(failure: &Failure) -> bool {
 }
 
 fn unknown_outcome_error(operation: &str, command: &v1::Command, failures: &[(u16, Failure)]) -> Error {
-    let mut error = Error::new(Code::OutcomeUnknown, format!("cannot tell whether the request to {operation} was applied"))
-        .next("send the same bytes again: they are applied only once");
+    let mut error = Error::new(
+        Code::OutcomeUnknown,
+        format!("cannot tell whether the request to {operation} was applied"),
+    )
+    .next("send the same bytes again: they are applied only once");
     for (node, failure) in failures {
         let node_error = failure.error();
         error

@@ -48,7 +48,9 @@ impl Client {
             // A node cannot forge one, because it lacks the operators' signatures.
             rosters.successor(next, &AwsLc).ok()
         };
-        inner.ask_until_accepted("ask for the next roster", &request, verify).await
+        inner
+            .ask_until_accepted("ask for the next roster", &request, verify)
+            .await
     }
 
     /// Checks that the node answers at this address and proves its identity.
@@ -106,7 +108,10 @@ impl Client {
         let request = Kind::SuccessorSigned(signed);
         let accept = |_: v1::Reported| Some(());
         let inner = self.inner();
-        inner.ask_until_accepted("sign the next roster", &request, accept).await.map(drop)
+        inner
+            .ask_until_accepted("sign the next roster", &request, accept)
+            .await
+            .map(drop)
     }
 
     /// Submits the next roster, which enough operators have signed. The same one may be submitted again.
@@ -117,7 +122,10 @@ impl Client {
         let request = Kind::Successor(step);
         let accept = |_: v1::Submitted| Some(());
         let inner = self.inner();
-        inner.ask_until_accepted("submit the next roster", &request, accept).await.map(drop)
+        inner
+            .ask_until_accepted("submit the next roster", &request, accept)
+            .await
+            .map(drop)
     }
 }
 

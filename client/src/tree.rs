@@ -25,9 +25,8 @@ impl Client {
                     };
                     match entry.folder {
                         true => folders.push(path),
-                        false => {
-                            paths.push(Path::parse(&path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?)
-                        }
+                        false => paths
+                            .push(Path::parse(&path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?),
                     }
                 }
                 match page.entries.last() {

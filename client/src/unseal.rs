@@ -273,7 +273,11 @@ impl UnsealExchange<'_> {
         let mut shares = Vec::new();
         for seen in &state.keys {
             // A sealed node needs the part itself. An unsealed node only needs to see once that it works.
-            let already_provided = if state.open { &seen.already_provided } else { &seen.given };
+            let already_provided = if state.open {
+                &seen.already_provided
+            } else {
+                &seen.given
+            };
             // Computing a share takes many curve operations, and `symbolon ceremony unseal` asks every few seconds.
             let place = seen.keys.place(self.operator.identity.verifying_key());
             if self.operator.paper_share.is_none() && place.is_some_and(|place| already_provided.contains(&place)) {

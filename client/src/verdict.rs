@@ -61,7 +61,11 @@ pub(crate) struct AttemptSummary<'a> {
 }
 
 /// Returns the error for a call that failed.
-pub(crate) fn error_from_failures(summary: &AttemptSummary<'_>, failures: Vec<(u16, Failure)>, culprits: Vec<Culprit>) -> Error {
+pub(crate) fn error_from_failures(
+    summary: &AttemptSummary<'_>,
+    failures: Vec<(u16, Failure)>,
+    culprits: Vec<Culprit>,
+) -> Error {
     let mut error = match cluster_refusal(summary, &failures) {
         Some(error) => error,
         None => too_few_answers_error(summary, &failures, &culprits),
@@ -109,7 +113,10 @@ fn too_few_answers_error(summary: &AttemptSummary<'_>, failures: &[(u16, Failure
         Code::NoQuorum
     };
     let AttemptSummary {
-        operation_name, needed, answered, ..
+        operation_name,
+        needed,
+        answered,
+        ..
     } = summary;
     let mut error = Error::new(
         code,

@@ -198,7 +198,8 @@ impl Client {
     /// Fetches the audit entry of a receipt, and waits for it if the node has not written it yet.
     async fn fetch_entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
         let (node, index) = (receipt.node, receipt.audit_index);
-        let no_receipts = || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
+        let no_receipts =
+            || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
         let signed = SignedReply::of(receipt).ok_or_else(no_receipts)?;
         let until = Instant::now() + DURABLE_WITHIN;
         while Instant::now() < until {

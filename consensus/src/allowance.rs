@@ -11,14 +11,14 @@ use crate::sync::lock;
 /// A rate limiter that allows each member a burst of `burst` actions, and one more action per `refill_interval`. Clones
 /// share the counts.
 #[derive(Clone, Debug)]
-pub struct Allowance {
+pub struct RateLimit {
     burst: u32,
     refill_interval: Duration,
     /// The time at which each member's allowance is full again.
     full_at: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
-impl Allowance {
+impl RateLimit {
     /// Creates a rate limiter that allows each member a burst of `burst` actions, and one more per `refill_interval`.
     #[must_use]
     pub fn new(burst: u32, refill_interval: Duration) -> Self {
@@ -41,7 +41,8 @@ impl Allowance {
         let times = u32::try_from(times).unwrap_or(u32::MAX);
         let now = Instant::now();
         let mut full_at = lock(&self.full_at);
-        let new_full_at = full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(times);
+        let new_full_at =
+            full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(times);
         let allowed = new_full_at.duration_since(now) <= self.refill_interval * self.burst;
         if allowed {
             full_at.insert(member, new_full_at);
@@ -56,7 +57,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_member_has_its_burst_and_then_one_at_a_time() {
-        let allowance = Allowance::new(3, Duration::from_secs(10));
+        let allowance = RateLimit::new(3, Duration::from_secs(10));
         for member in [1, 2] {
             let taken = (0..100).filter(|_| allowance.take(member)).count();
             assert_eq!(taken, 3, "member {member}");
@@ -73,7 +74,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_sends_many_false_claims_is_ignored_for_a_while() {
-        let checks = Allowance::new(2000, Duration::from_millis(1));
+        let checks = RateLimit::new(2000, Duration::from_millis(1));
         let count_allowed = |node, batch_size| (0..100_000).filter(|_| checks.take_many(node, batch_size)).count();
         assert_eq!((count_allowed(1, 64), count_allowed(2, 1)), (31, 2000));
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -689,7 +689,10 @@ mod tests {
         let (candidate, voted) = (Vote::new(3, 1), Vote::new(3, 2));
         assert!(supersedes(append(Vote::new_committed(3, 2)), &candidate));
         assert!(!supersedes(append(Vote::new_committed(3, 2)), &voted), "it was elected");
-        assert!(!supersedes(append(Vote::new_committed(3, 2)), &Vote::new_committed(3, 2)));
+        assert!(!supersedes(
+            append(Vote::new_committed(3, 2)),
+            &Vote::new_committed(3, 2)
+        ));
         assert!(!supersedes(append(Vote::new_committed(2, 2)), &candidate));
         assert!(supersedes(append(Vote::new_committed(4, 2)), &voted));
         assert!(supersedes(Request::Vote(ballot(4)), &voted));

@@ -12,14 +12,14 @@ use crate::types::{LogId, log_id, term_of};
 
 /// A member's term and last log position. Members report it to a booted member, which keeps the maximum of all reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standpoint {
+pub struct TermAndLogEnd {
     /// The highest term.
     pub term: u64,
     /// Term and index of the last entry of the furthest log; `None` before the first entry.
     pub last: Option<(u64, u64)>,
 }
 
-impl Standpoint {
+impl TermAndLogEnd {
     /// Returns the maximum of both, field by field.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
@@ -42,15 +42,15 @@ impl Standpoint {
 /// The admission gate, which is closed until the member is admitted. Then it holds the vote floor: the term and the log
 /// position that limit the member's votes.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<Option<Standpoint>>);
+pub(crate) struct Gate(Mutex<Option<TermAndLogEnd>>);
 
 impl Gate {
     /// Creates an open gate, for a member that need not wait for admission and knows of no log but its own.
     pub(crate) fn open_from_the_start() -> Self {
-        Self(Mutex::new(Some(Standpoint::default())))
+        Self(Mutex::new(Some(TermAndLogEnd::default())))
     }
 
-    pub(crate) fn open(&self, floor: Standpoint) {
+    pub(crate) fn open(&self, floor: TermAndLogEnd) {
         let mut state = lock(&self.0);
         *state = Some(state.unwrap_or_default().max(floor));
     }
@@ -61,7 +61,7 @@ impl Gate {
     }
 
     /// Returns the term and the log position that limit the member's votes, or `None` while the gate is closed.
-    pub(crate) fn bars(&self) -> Option<Standpoint> {
+    pub(crate) fn bars(&self) -> Option<TermAndLogEnd> {
         *lock(&self.0)
     }
 }
@@ -72,27 +72,27 @@ mod tests {
 
     #[test]
     fn the_maximum_of_two_standpoints_is_taken_by_field() {
-        let a = Standpoint {
+        let a = TermAndLogEnd {
             term: 3,
             last: Some((2, 9)),
         };
-        let b = Standpoint {
+        let b = TermAndLogEnd {
             term: 1,
             last: Some((3, 4)),
         };
-        let further = Standpoint {
+        let further = TermAndLogEnd {
             term: 3,
             last: Some((3, 4)),
         };
         assert_eq!((a.max(b), b.max(a)), (further, further));
-        assert_eq!(Standpoint::default().max(a), a);
+        assert_eq!(TermAndLogEnd::default().max(a), a);
     }
 
     #[test]
     fn a_gate_is_closed_until_it_is_opened_and_after_it_was_closed() {
         let gate = Gate::default();
         assert_eq!(gate.bars(), None);
-        gate.open(Standpoint { term: 4, last: None });
+        gate.open(TermAndLogEnd { term: 4, last: None });
         assert_eq!(gate.bars().map(|bars| bars.term), Some(4));
         gate.close();
         assert_eq!(gate.bars(), None);

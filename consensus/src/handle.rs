@@ -13,15 +13,15 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::apply::{OpenArgs, StateAdapter};
 use crate::chain::{self, ChainValue};
-use crate::gate::{Gate, Standpoint};
+use crate::gate::{Gate, TermAndLogEnd};
 use crate::limits::{PAYLOAD_BYTES_MAX, TERMS_AHEAD_MAX};
 use crate::log::{FaultCell, LogAdapter};
 use crate::network::Network;
-use crate::progress::{Progress, Sample, Unapplied};
+use crate::progress::{Progress, Sample, UnappliedEntry};
 use crate::receive::{Receiver, enter_term};
 use crate::settings::is_vital;
 use crate::snapshot::{SnapshotGuard, SnapshotMeta, SnapshotRefused};
-use crate::storage::{Storage, StoreFault, Taking};
+use crate::storage::{Storage, StoreFault, WriteKind};
 use crate::transport::Transport;
 use crate::types::{KIND_APPLICATION, KIND_MEMBERSHIP, Membership, Payload, Raft, TypeConfig};
 use crate::{Fatal, Settings, StateMachine};
@@ -122,7 +122,7 @@ pub enum AdmitError {
 
 /// A committed and applied proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposed {
+pub struct AppliedProposal {
     /// The entry's index in the log.
     pub index: u64,
     /// The entry's term.
@@ -304,10 +304,10 @@ impl Consensus {
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
-    pub async fn standpoint(&self) -> Result<Standpoint, AdmitError> {
+    pub async fn standpoint(&self) -> Result<TermAndLogEnd, AdmitError> {
         let term = self.inner.raft.with_raft_state(|state| state.vote_ref().leader_id.term);
         let term = term.await.map_err(|_| AdmitError::Stopped)?;
-        Ok(Standpoint::of(term, self.inner.log.last()))
+        Ok(TermAndLogEnd::of(term, self.inner.log.last()))
     }
 
     /// Returns the highest term that this member accepts as plausible for another member.
@@ -325,7 +325,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`AdmitError`].
-    pub async fn admit(&self, reported: Standpoint) -> Result<(), AdmitError> {
+    pub async fn admit(&self, reported: TermAndLogEnd) -> Result<(), AdmitError> {
         let inner = &self.inner;
         if self.standpoint().await?.term < reported.term {
             let entered = enter_term(&inner.raft, reported.term).await;
@@ -343,7 +343,7 @@ impl Consensus {
     /// Returns the term and the log position that limit this member's votes, as others reported them when it was
     /// admitted. Returns `None` before admission.
     #[must_use]
-    pub fn bars(&self) -> Option<Standpoint> {
+    pub fn bars(&self) -> Option<TermAndLogEnd> {
         self.inner.gate.bars()
     }
 
@@ -359,7 +359,7 @@ impl Consensus {
     /// restored.
     #[must_use]
     pub fn vouches(&self, last: Option<(u64, u64)>) -> bool {
-        let own = Standpoint::of(0, self.inner.log.last()).last;
+        let own = TermAndLogEnd::of(0, self.inner.log.last()).last;
         let bars = self.inner.gate.bars();
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::VouchesBehindTheBar.on() {
@@ -378,7 +378,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`ProposeError`], which says whether the entry may still be committed.
-    pub async fn propose(&self, payload: Payload) -> Result<Proposed, ProposeError> {
+    pub async fn propose(&self, payload: Payload) -> Result<AppliedProposal, ProposeError> {
         let inner = &self.inner;
         let (kind, bytes) = (payload.kind, payload.bytes.len());
         if kind < KIND_APPLICATION || bytes > PAYLOAD_BYTES_MAX {
@@ -391,7 +391,7 @@ impl Consensus {
             .try_acquire_many(kib)
             .map_err(|_| ProposeError::Overloaded)?;
         if !is_vital(inner.settings.vital, &payload) {
-            let writable = inner.store.writable(Taking::New);
+            let writable = inner.store.writable(WriteKind::New);
             writable.map_err(|fault| match inner.fault.get() {
                 Some(stopped) => ProposeError::Fatal { fault: Some(stopped) },
                 None => ProposeError::NoRoom(fault),
@@ -402,7 +402,7 @@ impl Consensus {
             return Err(ProposeError::Unknown);
         };
         match result {
-            Ok(response) => Ok(Proposed {
+            Ok(response) => Ok(AppliedProposal {
                 index: response.log_id.index,
                 term: crate::types::term_of(&response.log_id),
                 chain: response.data.chain,
@@ -447,7 +447,7 @@ impl Consensus {
 
     /// Waits until this member no longer follows `leader`. This may never return if the member stops, so callers must
     /// also wait for something else.
-    pub async fn leader_left(&self, leader: u64) {
+    pub async fn wait_for_leader_change(&self, leader: u64) {
         loop {
             // Subscribe before checking, so that no election is missed.
             let leader_changed = self.inner.leader_changed.notified();
@@ -507,7 +507,7 @@ impl Consensus {
     /// Returns whether `check` holds for every entry of `sample` that is not applied yet, so that waiting for them may
     /// be skipped (docs/specs/release.md). Also returns `false` if one of them is no longer in memory or a snapshot is
     /// being installed.
-    pub fn all_unapplied(&self, sample: Sample, check: impl FnMut(&Unapplied) -> bool) -> bool {
+    pub fn all_unapplied(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
         !self.inner.progress.installing() && self.inner.log.all_unapplied(sample, check)
     }
 
@@ -554,7 +554,7 @@ impl Consensus {
 
     /// Returns the number of bytes added to the log since this process started.
     #[must_use]
-    pub fn log_grown(&self) -> u64 {
+    pub fn log_bytes_appended(&self) -> u64 {
         self.inner.log.bytes_appended()
     }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::limits::KNOWN_BYTES_MAX;
+use crate::limits::RECORD_CACHE_BYTES_MAX;
 
 /// Bytes counted for each record besides its key and value: the overhead of the maps.
 const OVERHEAD: usize = 128;
@@ -22,7 +22,7 @@ pub struct RecordCache {
 
 impl Default for RecordCache {
     fn default() -> Self {
-        Self::bounded(KNOWN_BYTES_MAX)
+        Self::bounded(RECORD_CACHE_BYTES_MAX)
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
         for number in 0..20_000 {
             cache.put(key(number), Some(Bytes::from(vec![7; 1024])));
             let values = cache.newest.values().chain(cache.oldest.values());
-            assert!(number % 100 != 0 || values.flatten().map(Bytes::len).sum::<usize>() <= KNOWN_BYTES_MAX);
+            assert!(number % 100 != 0 || values.flatten().map(Bytes::len).sum::<usize>() <= RECORD_CACHE_BYTES_MAX);
         }
     }
 

@@ -44,17 +44,19 @@ pub mod testing;
 mod transport;
 mod types;
 
-pub use allowance::Allowance;
+pub use allowance::RateLimit;
 pub use entry::applied_index;
-pub use gate::Standpoint;
-pub use handle::{AdmitError, Consensus, InitializeError, ProposeError, Proposed, StartError, Status, StatusWatch};
+pub use gate::TermAndLogEnd;
+pub use handle::{
+    AdmitError, AppliedProposal, Consensus, InitializeError, ProposeError, StartError, Status, StatusWatch,
+};
 pub use known::RecordCache;
 pub use machine::{Committed, Fatal, Outcome, StateMachine};
-pub use progress::{NotReached, Progress, Sample, Unapplied};
+pub use progress::{ApplyTimeout, Progress, Sample, UnappliedEntry};
 pub use records::{Changes, NameKey, Record, RecordsMut, View};
 pub use runtime::{Runtime, SeedGuard};
 pub use settings::Settings;
 pub use snapshot::{NoSnapshots, SnapshotGuard, SnapshotMeta, SnapshotRefused};
-pub use storage::{Done, Durability, Frozen, Loaded, LogOp, Slot, Staging, Storage, StoreFault, Taking};
+pub use storage::{Done, Durability, Frozen, Loaded, LogOp, Slot, Staging, Storage, StoreFault, WriteKind};
 pub use transport::{Call, Transport, TransportError};
 pub use types::{KIND_APPLICATION, KIND_BLANK, KIND_MEMBERSHIP, Payload};

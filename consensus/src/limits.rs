@@ -51,7 +51,7 @@ pub const APPLY_ENTRIES_MAX: usize = 256;
 pub const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum size of apply's record cache. It holds the records that a few thousand entries touch.
-pub const KNOWN_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const RECORD_CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum number of log truncations (cuts) that are remembered for waiting readers. A reader that missed more of them
 /// times out.
@@ -101,7 +101,7 @@ pub const TERMS_AHEAD_MAX: u64 = 1 << 24;
 pub const RECORDS_PER_TURN: usize = 256;
 
 /// The inverse duty cycle for describing a frozen state: with a value of n, the task works for at most 1/n of the time.
-pub const DESCRIBING_SHARE: u32 = 4;
+pub const DESCRIBE_DUTY_DIVISOR: u32 = 4;
 
 const _: () = assert!(PAYLOAD_BYTES_MAX < APPEND_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX < CHUNK_BYTES_MAX);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::entry::{decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote};
 use crate::limits::APPEND_BYTES_MAX;
-use crate::progress::{Progress, Sample, Unapplied};
+use crate::progress::{Progress, Sample, UnappliedEntry};
 use crate::storage::{Durability, LogOp, Slot, Storage, StoreFault};
 use crate::sync::lock;
 use crate::tail::Tail;
@@ -117,7 +117,7 @@ impl LogAdapter {
 
     /// Returns whether `check` holds for every entry of `sample` that is not applied yet. Also returns `false` if some
     /// of them are no longer in memory.
-    pub(crate) fn all_unapplied(&self, sample: Sample, mut check: impl FnMut(&Unapplied) -> bool) -> bool {
+    pub(crate) fn all_unapplied(&self, sample: Sample, mut check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
         let tail = lock(&self.shared.tail);
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
         let applied = self.shared.progress.applied();

@@ -191,7 +191,9 @@ impl Lies {
             (Lie::Fork { victim }, Request::Append { vote, entries, .. }) if victim == to => {
                 replace_own_payloads(vote, entries, forged)
             }
-            (Lie::Drop, Request::Append { vote, entries, .. }) => replace_own_payloads(vote, entries, |_| EntryPayload::Blank),
+            (Lie::Drop, Request::Append { vote, entries, .. }) => {
+                replace_own_payloads(vote, entries, |_| EntryPayload::Blank)
+            }
             (Lie::Replay, Request::Append { vote, entries, .. }) => {
                 let mut earlier_payload = lock(&self.0.earlier_payload);
                 replace_own_payloads(vote, entries, |payload| {

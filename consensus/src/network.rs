@@ -13,7 +13,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 
-use crate::allowance::Allowance;
+use crate::allowance::RateLimit;
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
 use crate::gate::Gate;
 use crate::limits::{CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
@@ -29,7 +29,7 @@ type RpcFailure = RPCError<TypeConfig>;
 /// leader also hears of it from its successor; if it believed every follower, a single malicious one could depose it
 /// again and again. The limit is the same as for raising a member's term: otherwise a malicious member could raise a
 /// follower's term, and no leader would believe that follower.
-pub(crate) fn leader_claim_limit() -> Allowance {
+pub(crate) fn leader_claim_limit() -> RateLimit {
     term_raise_limit()
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Network {
     /// Timeout of one exchange other than a vote; votes have openraft's shorter timeouts.
     pub(crate) call_timeout: Duration,
     /// The rate limit on each member's claims that there is a later leader.
-    pub(crate) leader_claim_limit: Allowance,
+    pub(crate) leader_claim_limit: RateLimit,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -69,7 +69,7 @@ pub(crate) struct Peer {
     guard: Arc<dyn SnapshotGuard>,
     gate: Arc<Gate>,
     call_timeout: Duration,
-    leader_claim_limit: Allowance,
+    leader_claim_limit: RateLimit,
 }
 
 impl Peer {
@@ -375,7 +375,10 @@ mod tests {
     /// Returns what openraft sees of a reply to the ballot of member 1 in term 5.
     async fn vote_outcome(peer: &Peer, is_pre_vote: bool) -> (Vote, bool) {
         let rpc = VoteRequest::new(Vote::new(5, 1), None);
-        let response = peer.request_vote(is_pre_vote, rpc, &RPCOption::new(CALL)).await.unwrap();
+        let response = peer
+            .request_vote(is_pre_vote, rpc, &RPCOption::new(CALL))
+            .await
+            .unwrap();
         (response.vote, response.vote_granted)
     }
 
@@ -408,7 +411,11 @@ mod tests {
             (Vote::new_committed(9, 1), false, (Vote::new(9, NOBODY), false)),
             (far, false, (Vote::new(5 + TERMS_AHEAD_MAX, 3), false)),
         ] {
-            assert_eq!(vote_outcome(&voting_peer(vote, granted), true).await, expected, "{vote} {granted}");
+            assert_eq!(
+                vote_outcome(&voting_peer(vote, granted), true).await,
+                expected,
+                "{vote} {granted}"
+            );
         }
     }
 

@@ -27,7 +27,7 @@ pub struct Sample {
 /// The wait ended before the target was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {target} was not applied in time; applied: {applied}")]
-pub struct NotReached {
+pub struct ApplyTimeout {
     /// The index that had to be applied.
     pub target: u64,
     /// The applied index.
@@ -36,7 +36,7 @@ pub struct NotReached {
 
 /// An entry that is accepted but not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unapplied {
+pub struct UnappliedEntry {
     /// The entry's index in the log. The entry may still be truncated.
     pub index: u64,
     /// The entry's kind.
@@ -163,8 +163,8 @@ impl Progress {
     /// Waits until everything in `sample` is applied and no snapshot is being installed. Returns the applied index.
     ///
     /// # Errors
-    /// [`NotReached`] after `timeout`.
-    pub async fn wait_applied(&self, sample: Sample, timeout: Duration) -> Result<u64, NotReached> {
+    /// [`ApplyTimeout`] after `timeout`.
+    pub async fn wait_applied(&self, sample: Sample, timeout: Duration) -> Result<u64, ApplyTimeout> {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::StaleReads.on() {
             return Ok(self.applied());
@@ -175,7 +175,7 @@ impl Progress {
         if result.is_ok() && self.reached(sample) {
             return Ok(applied);
         }
-        Err(NotReached {
+        Err(ApplyTimeout {
             target: self.target(sample).unwrap_or(sample.accepted),
             applied,
         })
@@ -184,15 +184,15 @@ impl Progress {
     /// Waits until `index` is applied, for a reader that saw this index elsewhere. Returns the applied index.
     ///
     /// # Errors
-    /// [`NotReached`] after `timeout`.
-    pub async fn wait_index(&self, index: u64, timeout: Duration) -> Result<u64, NotReached> {
+    /// [`ApplyTimeout`] after `timeout`.
+    pub async fn wait_index(&self, index: u64, timeout: Duration) -> Result<u64, ApplyTimeout> {
         let waiting = self.wait_until(|| self.applied() >= index && !self.installing());
         let result = tokio::time::timeout(timeout, waiting).await;
         let applied = self.applied();
         if result.is_ok() && applied >= index {
             Ok(applied)
         } else {
-            Err(NotReached { target: index, applied })
+            Err(ApplyTimeout { target: index, applied })
         }
     }
 
@@ -272,7 +272,7 @@ mod tests {
     async fn a_wait_for_what_is_never_applied_ends_in_time() {
         let progress = Progress::new(5, 3);
         let wait = progress.wait_applied(progress.sample(), SOON).await;
-        assert_eq!(wait, Err(NotReached { target: 5, applied: 3 }));
+        assert_eq!(wait, Err(ApplyTimeout { target: 5, applied: 3 }));
     }
 
     #[tokio::test(start_paused = true)]

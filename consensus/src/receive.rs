@@ -12,14 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 
-use crate::allowance::Allowance;
+use crate::allowance::RateLimit;
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
-use crate::gate::{Gate, Standpoint};
+use crate::gate::{Gate, TermAndLogEnd};
 use crate::limits::{TERMS_AHEAD_MAX, VITAL_KIB_BURST, VITAL_KIB_EVERY_MS};
 use crate::progress::Progress;
 use crate::settings::is_vital;
 use crate::snapshot::{SnapshotGuard, SnapshotRefused};
-use crate::storage::{Storage, Taking};
+use crate::storage::{Storage, WriteKind};
 use crate::sync::lock;
 use crate::tail::memory_size;
 use crate::takeover::IncomingSnapshot;
@@ -43,11 +43,11 @@ pub(crate) struct Receiver {
     /// The reason why the last snapshot was rejected.
     pub(crate) last_refusal: Mutex<Option<SnapshotRefused>>,
     /// Limits how often each member may raise the term.
-    pub(crate) term_raise_limit: Allowance,
+    pub(crate) term_raise_limit: RateLimit,
     /// The last vote of each member that was counted against `term_raise_limit`.
     pub(crate) counted_votes: Mutex<BTreeMap<u64, Vote>>,
     /// Limits the KiB of entries that each member may write to the disk's reserved space.
-    pub(crate) reserve_limit: Allowance,
+    pub(crate) reserve_limit: RateLimit,
     /// The state derived from leaders' frames. It is locked from the check of a frame until openraft has the frame, so
     /// that nothing is committed in between.
     pub(crate) leader_progress: tokio::sync::Mutex<LeaderProgress>,
@@ -56,13 +56,13 @@ pub(crate) struct Receiver {
 /// Returns the rate limit on how often a member may raise the term. Each later term deposes the current leader, and a
 /// receiver cannot tell whether the sender was elected, or stands for election because it hears no leader. Honest
 /// members seldom raise the term; a malicious one can depose a leader once in ten seconds, but not all the time.
-pub(crate) fn term_raise_limit() -> Allowance {
-    Allowance::new(10, Duration::from_secs(10))
+pub(crate) fn term_raise_limit() -> RateLimit {
+    RateLimit::new(10, Duration::from_secs(10))
 }
 
 /// Returns the initial [`Receiver::reserve_limit`].
-pub(crate) fn reserve_limit() -> Allowance {
-    Allowance::new(VITAL_KIB_BURST, Duration::from_millis(VITAL_KIB_EVERY_MS))
+pub(crate) fn reserve_limit() -> RateLimit {
+    RateLimit::new(VITAL_KIB_BURST, Duration::from_millis(VITAL_KIB_EVERY_MS))
 }
 
 /// How many times a frame polls for an earlier frame that it has overtaken. After that, the earlier frame counts as
@@ -110,13 +110,16 @@ impl LeaderProgress {
         let Some((_, end)) = self.end.filter(|(leader_vote, _)| leader_vote == vote) else {
             return false;
         };
-        let is_existing_entry = |id: LogId| term_of(&id) == vote.leader_id.term && (self.leader_term_start..=end.index).contains(&id.index);
+        let is_existing_entry =
+            |id: LogId| term_of(&id) == vote.leader_id.term && (self.leader_term_start..=end.index).contains(&id.index);
         previous == Some(end) || has_no_entries && previous.is_none_or(is_existing_entry)
     }
 
     /// Returns the furthest entry that the leader of `vote` has sent.
     pub(crate) fn furthest_sent(&self, vote: &Vote) -> Option<LogId> {
-        self.furthest_sent.filter(|(leader_vote, _)| leader_vote == vote).map(|(_, id)| id)
+        self.furthest_sent
+            .filter(|(leader_vote, _)| leader_vote == vote)
+            .map(|(_, id)| id)
     }
 
     /// Returns the commit position to pass to openraft if the leader claims `claimed`.
@@ -236,7 +239,8 @@ impl Receiver {
         }
         let follows = if leader_progress.extends_log(&vote, rpc.prev_log_id, last.is_none()) {
             leader_progress.end = last.map(|id| (vote, id)).or(leader_progress.end);
-            leader_progress.furthest_sent.is_some() && leader_progress.furthest_sent == rpc.prev_log_id.map(|id| (vote, id))
+            leader_progress.furthest_sent.is_some()
+                && leader_progress.furthest_sent == rpc.prev_log_id.map(|id| (vote, id))
         } else {
             let mut comparison = self.compare(&rpc, &mut leader_progress).await?;
             if let Some(held) = blocking_vote(vote, [comparison.vote, own]) {
@@ -257,13 +261,21 @@ impl Receiver {
             let unchanged_end = rpc
                 .prev_log_id
                 .filter(|id| last.is_none() && comparison.last == Some(*id));
-            if last.is_some() || !comparison.has_previous || leader_progress.end.is_none_or(|(leader_vote, _)| leader_vote != vote) {
+            if last.is_some()
+                || !comparison.has_previous
+                || leader_progress.end.is_none_or(|(leader_vote, _)| leader_vote != vote)
+            {
                 leader_progress.begin(new_end.or(unchanged_end).map(|id| (vote, id)));
             }
             comparison.has_previous
         };
         if let Some(reached) = last.or(rpc.prev_log_id).filter(|_| follows) {
-            leader_progress.furthest_sent = Some((vote, leader_progress.furthest_sent(&vote).map_or(reached, |before| before.max(reached))));
+            leader_progress.furthest_sent = Some((
+                vote,
+                leader_progress
+                    .furthest_sent(&vote)
+                    .map_or(reached, |before| before.max(reached)),
+            ));
         }
         let mut log_ids = rpc.entries.iter().map(|entry| entry.log_id);
         if let Some(first) = log_ids.find(|id| term_of(id) == vote.leader_id.term) {
@@ -320,12 +332,12 @@ impl Receiver {
 
     /// If the disk is full, accepts only entries that help to free space, and no more than an honest leader sends.
     fn check_disk_space(&self, from: u64, entries: &[Entry]) -> Result<(), Refusal> {
-        if entries.is_empty() || self.store.writable(Taking::Replicated).is_ok() {
+        if entries.is_empty() || self.store.writable(WriteKind::Replicated).is_ok() {
             return Ok(());
         }
         let bytes: usize = entries.iter().map(memory_size).sum();
-        let accepted =
-            entries.iter().all(|entry| self.is_vital(entry)) && self.reserve_limit.take_many(from, bytes.div_ceil(1024));
+        let accepted = entries.iter().all(|entry| self.is_vital(entry))
+            && self.reserve_limit.take_many(from, bytes.div_ceil(1024));
         accepted.then_some(()).ok_or(Refusal::NoRoom)
     }
 
@@ -408,7 +420,7 @@ impl Receiver {
 
     /// Denies the vote, and sends what the candidate needs to succeed later: the term, which openraft adopts, and the
     /// log position to reach.
-    async fn deny(&self, floor: Standpoint) -> Result<Reply, Refusal> {
+    async fn deny(&self, floor: TermAndLogEnd) -> Result<Reply, Refusal> {
         Ok(Reply::Vote {
             vote: self.vote().await?,
             granted: false,
@@ -442,7 +454,7 @@ struct LogComparison {
 
 /// Returns whether a candidate must be denied because of its term or its log: this member may have made another promise
 /// before it booted.
-fn is_below_floor(ballot: &VoteRequest<TypeConfig>, floor: Standpoint) -> bool {
+fn is_below_floor(ballot: &VoteRequest<TypeConfig>, floor: TermAndLogEnd) -> bool {
     ballot.vote.leader_id.term <= floor.term && floor.term > 0 || ballot.last_log_id < floor.last_id()
 }
 

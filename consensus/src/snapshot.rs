@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::chain::{ChainValue, absorb, membership_bytes, membership_from_bytes};
 use crate::entry::{AppliedState, put_log_id};
-use crate::limits::{CHUNK_BYTES_MAX, DESCRIBING_SHARE, RECORDS_PER_TURN};
+use crate::limits::{CHUNK_BYTES_MAX, DESCRIBE_DUTY_DIVISOR, RECORDS_PER_TURN};
 use crate::records::Record;
 use crate::storage::{Frozen, Staging, StoreFault};
 use crate::types::{RaftSnapshotMeta, StoredMembership, log_id, term_of};
@@ -266,7 +266,7 @@ impl StateRoot {
 }
 
 /// Computes the [`SnapshotMeta`] of a frozen state, which means reading all its records. That may take minutes, and
-/// other work needs the processors more, so this works for at most a [`DESCRIBING_SHARE`]th of the time and pauses for
+/// other work needs the processors more, so this works for at most a [`DESCRIBE_DUTY_DIVISOR`]th of the time and pauses for
 /// the rest.
 pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<SnapshotMeta, StoreFault> {
     let applied = AppliedState::decode(&frozen.applied()?)?;
@@ -284,7 +284,7 @@ pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<Sn
             });
         }
         // On a busy machine the work takes longer, and so does the pause. In virtual time, neither takes any.
-        let pause = started_at.elapsed().saturating_mul(DESCRIBING_SHARE - 1);
+        let pause = started_at.elapsed().saturating_mul(DESCRIBE_DUTY_DIVISOR - 1);
         match pause.is_zero() {
             true => tokio::task::yield_now().await,
             false => tokio::time::sleep(pause).await,
@@ -428,7 +428,10 @@ mod tests {
         let meta = describe(&slow, 1).await.unwrap();
         let (took, worked) = (started_at.elapsed(), *slow.worked.lock().unwrap());
         assert_eq!(meta.records, 20);
-        assert!(took >= worked * DESCRIBING_SHARE, "{took:?}, of it {worked:?} at work");
+        assert!(
+            took >= worked * DESCRIBE_DUTY_DIVISOR,
+            "{took:?}, of it {worked:?} at work"
+        );
     }
 
     #[test]

@@ -216,12 +216,12 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`StoreFault::DiskFull`] if not, or the fault that stopped the store.
-    fn writable(&self, what: Taking) -> Result<(), StoreFault>;
+    fn writable(&self, what: WriteKind) -> Result<(), StoreFault>;
 }
 
 /// The kind of data to store, which decides how much of its reserved space a store may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taking {
+pub enum WriteKind {
     /// New data, which may use none of the reserve.
     New,
     /// Data that a leader with enough space has accepted, which may use half of the reserve. Otherwise members whose

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::entry::kind_and_bytes;
 use crate::limits::TAIL_BYTES_MAX;
-use crate::progress::Unapplied;
+use crate::progress::UnappliedEntry;
 use crate::types::{Entry, EntryPayload, LogId};
 
 /// Memory that an entry takes besides its payload.
@@ -108,7 +108,11 @@ impl Tail {
         {
             self.pop_front();
         }
-        while self.growth_samples.front().is_some_and(|(index, _)| *index <= upto.index) {
+        while self
+            .growth_samples
+            .front()
+            .is_some_and(|(index, _)| *index <= upto.index)
+        {
             self.growth_samples.pop_front();
         }
         self.purged = self.purged.max(Some(upto));
@@ -152,7 +156,7 @@ impl Tail {
 
     /// Returns whether `visit` returns `true` for all entries after `applied`. Also returns `false` if one is no longer
     /// in memory.
-    pub(crate) fn unapplied(&self, applied: u64, visit: &mut dyn FnMut(Unapplied) -> bool) -> bool {
+    pub(crate) fn unapplied(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
         let Some(last) = self.last else { return true };
         if last.index <= applied {
             return true;
@@ -164,7 +168,7 @@ impl Tail {
         let skip = usize::try_from(applied.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
         self.entries.iter().skip(skip).all(|entry| {
             let (kind, payload) = kind_and_bytes(&entry.payload);
-            visit(Unapplied {
+            visit(UnappliedEntry {
                 index: entry.log_id.index,
                 kind,
                 payload,

@@ -9,7 +9,7 @@ use crate::frame::{Refusal, Reply};
 use crate::receive::{LeaderProgress, Receiver, check_leader};
 use crate::records::Record;
 use crate::snapshot::{SnapshotData, SnapshotMeta, SnapshotRefused, Source, StateRoot};
-use crate::storage::{Staging, StoreFault, Taking};
+use crate::storage::{Staging, StoreFault, WriteKind};
 use crate::sync::lock;
 use crate::types::{LogId, RaftSnapshot, Vote, log_id, term_of};
 
@@ -66,7 +66,7 @@ impl Receiver {
             *lock(&self.last_refusal) = Some(refused);
             return Err(Refusal::Snapshot);
         }
-        let writable = self.store.writable(Taking::Replicated);
+        let writable = self.store.writable(WriteKind::Replicated);
         writable.map_err(|_| Refusal::NoRoom)?;
         // Ask the other members now whether the state may be replaced; they answer while the records arrive.
         let _replaceable = self.is_replaceable(self.progress.applied());
@@ -145,7 +145,8 @@ impl Receiver {
         };
         let mut leader_progress = self.wait_for_agreement(&vote, &meta).await?;
         leader_progress.begin(None);
-        self.truncate_before_snapshot(vote, log_id(meta.term, meta.index)).await?;
+        self.truncate_before_snapshot(vote, log_id(meta.term, meta.index))
+            .await?;
         let response = self
             .raft
             .install_full_snapshot(vote, snapshot)
@@ -157,7 +158,11 @@ impl Receiver {
     /// Waits until everything committed here is applied and the other members' logs agree with it. After a snapshot has
     /// replaced the state, nobody can detect that this member was given a different history. No further entries are
     /// accepted while the caller holds the returned lock.
-    async fn wait_for_agreement(&self, vote: &Vote, meta: &SnapshotMeta) -> Result<MutexGuard<'_, LeaderProgress>, Refusal> {
+    async fn wait_for_agreement(
+        &self,
+        vote: &Vote,
+        meta: &SnapshotMeta,
+    ) -> Result<MutexGuard<'_, LeaderProgress>, Refusal> {
         let deadline = tokio::time::Instant::now() + AGREEMENT_TIMEOUT;
         let id = log_id(meta.term, meta.index);
         loop {
@@ -174,7 +179,10 @@ impl Receiver {
                     applied: committed_index,
                 }));
             }
-            if let Some(furthest_sent) = leader_progress.furthest_sent(vote).filter(|furthest_sent| *furthest_sent > id) {
+            if let Some(furthest_sent) = leader_progress
+                .furthest_sent(vote)
+                .filter(|furthest_sent| *furthest_sent > id)
+            {
                 // openraft assumes that a leader never goes back behind an entry that it has sent: entries after the
                 // snapshot would count as durable before they are.
                 return Err(self.refuse(SnapshotRefused::Stale {

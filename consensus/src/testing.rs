@@ -20,9 +20,9 @@ use crate::{Committed, Fatal, Outcome, Progress, RecordsMut, SnapshotMeta, State
 
 /// A state machine that does nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Inert;
+pub struct NoopStateMachine;
 
-impl StateMachine for Inert {
+impl StateMachine for NoopStateMachine {
     fn apply(&mut self, _records: &mut dyn RecordsMut, _entry: Committed<'_>) -> Result<Outcome, Fatal> {
         Ok(Outcome::default())
     }
@@ -52,7 +52,7 @@ where
             let log = LogAdapter::open(Arc::clone(&store), Arc::clone(&progress), Arc::clone(&fault))?;
             let (state, _marks) = StateAdapter::open(OpenArgs {
                 store: Arc::clone(&store),
-                machine: Box::new(Inert),
+                machine: Box::new(NoopStateMachine),
                 progress,
                 fault,
                 chain_start: [0; 32],

@@ -10,8 +10,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
-use crate::limits::{INITIAL_TTL_S, DEPENDENCY_TIMEOUT, OUTAGE_GRACE_S, TERM_S_MAX, TERM_S_MIN, VOUCHER_AGE_S_MAX, DATABASE_TIMEOUT};
-use crate::messages::{LeaseResponse, LIST_MARK, LeaseId, Listing, Login};
+use crate::limits::{
+    DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, INITIAL_TTL_S, OUTAGE_GRACE_S, TTL_S_MAX, TTL_S_MIN, VOUCHER_AGE_S_MAX,
+};
+use crate::messages::{LIST_MARK, LeaseId, LeaseResponse, Listing, Login};
 use crate::records::told;
 use crate::roles::{Role, RoleName, parse, path_of};
 use crate::{is_outage, line, lock};
@@ -30,9 +32,7 @@ impl Gateway {
         let vouched = self.vouched(token, &lease_id.role.path(), &lease_id.mark())?;
         let text = password.expose();
         if !PASSWORD_LENGTH.contains(&text.len())
-            || !text
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         {
             return Err(Error::new(
                 Code::Malformed,
@@ -53,7 +53,9 @@ impl Gateway {
             now_s: self.now_ms() / 1000,
             options: role.options(),
         };
-        let created = served.run_queued(until, &new_lease, |lender, new_lease| Box::pin(lender.make(new_lease))).await;
+        let created = served
+            .run_queued(until, &new_lease, |lender, new_lease| Box::pin(lender.make(new_lease)))
+            .await;
         let problem = match &created {
             Ok(Created { missing, .. }) => missing.first().map(|first| {
                 let (count, first) = (missing.len(), line(&told(first.clone())));
@@ -119,7 +121,9 @@ impl Gateway {
         let holder = match self.vouched(token, &lease_id.role.path(), &lease_id.mark()) {
             // A voucher of any age is accepted here, because the holder may have lost access.
             Ok(vouched) => Some(holder(&vouched, &lease_id.role)),
-            Err(_) => self.authorize_operator(token, database, &lease_id.revocation_mark()).map(|()| None)?,
+            Err(_) => self
+                .authorize_operator(token, database, &lease_id.revocation_mark())
+                .map(|()| None)?,
         };
         let (served, arguments) = (self.served(database)?, (&lease_id.id, holder));
         let until = Instant::now() + DATABASE_TIMEOUT;
@@ -177,12 +181,13 @@ impl Gateway {
     /// Reads the current version of a role, regardless of which version the program has read.
     async fn role(&self, name: &RoleName) -> Result<Role, Error> {
         let path = name.path();
-        let timed_out = |_| Error::new(Code::NoQuorum, "the cluster does not answer the gateway").next("symbolon status");
+        let timed_out =
+            |_| Error::new(Code::NoQuorum, "the cluster does not answer the gateway").next("symbolon status");
         let opened = timeout(DEPENDENCY_TIMEOUT, self.cluster.client.get(&path, None, "gateway"))
             .await
             .map_err(timed_out)??;
         let mut role: Role = parse(&path, &opened)?;
-        role.for_s = role.for_s.clamp(TERM_S_MIN, TERM_S_MAX);
+        role.for_s = role.for_s.clamp(TTL_S_MIN, TTL_S_MAX);
         lock(&self.role_ttls).insert(name.clone(), role.for_s);
         Ok(role)
     }
@@ -218,7 +223,9 @@ fn check_voucher_age(age_s: u64) -> Result<(), Error> {
     let is_fresh = is_fresh || symbolon_sabotage::Bug::VoucherOfAnyAge.on();
     match is_fresh {
         true => Ok(()),
-        false => Err(voucher_rejected(&format!("it is {age_s} s old, and is valid for only {VOUCHER_AGE_S_MAX} s"))),
+        false => Err(voucher_rejected(&format!(
+            "it is {age_s} s old, and is valid for only {VOUCHER_AGE_S_MAX} s"
+        ))),
     }
 }
 

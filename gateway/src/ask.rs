@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::limits::{ANSWER_BYTES_MAX, RESPONSE_TIMEOUT, CONNECT_TIMEOUT};
-use crate::messages::{HEALTH_PATH, HTTP_1, ErrorResponse, TOKEN_HEADER};
+use crate::limits::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::messages::{ErrorResponse, HEALTH_PATH, HTTP_1, TOKEN_HEADER};
 use crate::roles::Contact;
 
 /// How long a gateway may take for its handshake before the next gateway is tried in parallel.
@@ -127,7 +127,10 @@ async fn connect_to_first<'a>(
     None
 }
 
-async fn with_timeout<T>(limit: Duration, future: impl Future<Output = Result<T, TransportError>>) -> Result<T, TransportError> {
+async fn with_timeout<T>(
+    limit: Duration,
+    future: impl Future<Output = Result<T, TransportError>>,
+) -> Result<T, TransportError> {
     timeout(limit, future)
         .await
         .map_err(|_| format!("no answer within {} s", limit.as_secs()))?

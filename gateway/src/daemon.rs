@@ -85,7 +85,8 @@ pub async fn serve(
             gateway.contact.name
         ));
     }
-    let (records_changed, rotation_added, known_rotations) = (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
+    let (records_changed, rotation_added, known_rotations) =
+        (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
     let changed = |path: &str| match path.starts_with(ROTATIONS) {
         // Only a new rotation matters, because the gateway's own work changes the existing records.
         true if lock(&known_rotations).insert(path.to_owned()) => rotation_added.notify_one(),
@@ -207,7 +208,11 @@ impl Gateway {
             names.insert(name.to_owned());
         }
         lock(&self.databases).retain(|name, _| names.contains(name));
-        let keys: BTreeSet<String> = live.iter().flat_map(|principal| &principal.keys).map(hex::encode).collect();
+        let keys: BTreeSet<String> = live
+            .iter()
+            .flat_map(|principal| &principal.keys)
+            .map(hex::encode)
+            .collect();
         for path in client.secrets_below(LEASES).await? {
             let path = path.as_str();
             if !names
@@ -246,23 +251,29 @@ impl Gateway {
     }
 
     /// Runs the rotations that are due: at startup, every hour, and when a rotation is added.
-    async fn rotate(&self, programs: &Programs, rotation_added: &Notify, known_rotations: &Mutex<BTreeSet<String>>) -> Infallible {
+    async fn rotate(
+        &self,
+        programs: &Programs,
+        rotation_added: &Notify,
+        known_rotations: &Mutex<BTreeSet<String>>,
+    ) -> Infallible {
         let tell = |progress: Result<String, Error>| match progress {
             Ok(progress) => (self.tell)(&progress),
             Err(error) => self.warn("rotation", &error),
         };
         loop {
-            let pause = match rotations::run_due(&self.cluster.client, programs, overdue::Sees::Some, &tell).await {
-                Ok(all) => {
-                    *lock(known_rotations) = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
-                    *lock(&self.rotation_metrics) = metrics::of_rotations(&all, self.now_ms());
-                    HOURLY.mul_f64(rand::random_range(0.9..1.0))
-                }
-                Err(error) => {
-                    self.warn("no password can be rotated", &error);
-                    RETRY_EVERY
-                }
-            };
+            let pause =
+                match rotations::run_due(&self.cluster.client, programs, overdue::RotationScope::Some, &tell).await {
+                    Ok(all) => {
+                        *lock(known_rotations) = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
+                        *lock(&self.rotation_metrics) = metrics::of_rotations(&all, self.now_ms());
+                        HOURLY.mul_f64(rand::random_range(0.9..1.0))
+                    }
+                    Err(error) => {
+                        self.warn("no password can be rotated", &error);
+                        RETRY_EVERY
+                    }
+                };
             // A run reads all records. With this pause, one run handles many new rotations when a script adds hundreds.
             let min_pause = Duration::from_millis(500 * lock(known_rotations).len() as u64);
             let news = async {

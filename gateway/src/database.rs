@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use symbolon_accounts::AccountError;
-use symbolon_accounts::lease::{Account, Id, Lender};
+use symbolon_accounts::lease::{Account, Id, LeaseSession};
 use symbolon_accounts::records::Database;
 use symbolon_client::{Code, Error};
 use tokio::sync::Semaphore;
@@ -21,7 +21,7 @@ pub(crate) struct ServedDatabase {
     pub(crate) name: String,
     login: Mutex<CurrentRecord>,
     /// The idle sessions, each with the time of its last use.
-    idle: Mutex<Vec<(Instant, Lender)>>,
+    idle: Mutex<Vec<(Instant, LeaseSession)>>,
     session_permits: Semaphore,
     pub(crate) last_seen: Mutex<DatabaseReport>,
 }
@@ -75,11 +75,13 @@ impl ServedDatabase {
         &self,
         until: Instant,
         arguments: &A,
-        call: impl for<'a> Fn(&'a mut Lender, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
+        call: impl for<'a> Fn(&'a mut LeaseSession, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
         let overloaded =
             |_| Error::new(Code::Overloaded, format!("too many programs wait for {}", self.name)).next("try again");
-        let _permit = timeout_at(until, self.session_permits.acquire()).await.map_err(overloaded)?;
+        let _permit = timeout_at(until, self.session_permits.acquire())
+            .await
+            .map_err(overloaded)?;
         self.run_unqueued(until, arguments, call).await
     }
 
@@ -88,7 +90,7 @@ impl ServedDatabase {
         &self,
         until: Instant,
         arguments: &A,
-        call: impl for<'a> Fn(&'a mut Lender, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
+        call: impl for<'a> Fn(&'a mut LeaseSession, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
         let timed_out = || {
             Error::new(
@@ -112,7 +114,10 @@ impl ServedDatabase {
             if Instant::now() >= until {
                 return Err(timed_out());
             }
-            match timeout_at(until, call(&mut lender, arguments)).await.map_err(|_| timed_out())? {
+            match timeout_at(until, call(&mut lender, arguments))
+                .await
+                .map_err(|_| timed_out())?
+            {
                 // The server may have restarted since the session's last use.
                 Err(error) if !error.is_final() && !is_new => {}
                 result => {
@@ -125,23 +130,23 @@ impl ServedDatabase {
         }
     }
 
-    fn take_idle(&self) -> Option<Lender> {
+    fn take_idle(&self) -> Option<LeaseSession> {
         let mut idle = lock(&self.idle);
         idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
         idle.pop().map(|(_, lender)| lender)
     }
 
-    async fn log_in(&self) -> Result<Lender, AccountError> {
+    async fn log_in(&self) -> Result<LeaseSession, AccountError> {
         let login_failure = lock(&self.login).login_failure.clone();
         if let Some((_, trouble)) = login_failure.filter(|(since, _)| since.elapsed() < RETRY_EVERY) {
             return Err(trouble);
         }
         let record = self.record();
-        Lender::log_in(&self.name, &record, &record.address)
+        LeaseSession::log_in(&self.name, &record, &record.address)
             .await
             .inspect_err(|error| {
                 let mut login = lock(&self.login);
-                if error.is_of_own_login() && Arc::ptr_eq(&login.record, &record) {
+                if error.is_manager_login_rejected() && Arc::ptr_eq(&login.record, &record) {
                     login.login_failure = Some((Instant::now(), error.clone()));
                 }
             })
@@ -232,6 +237,9 @@ impl DatabaseReport {
             .map(|reason| format!("cannot end leases on a replica of {database}: {reason}"));
         let mut role_problems = self.role_problems.values();
         let role = role_problems.find(|(since, _)| since.elapsed() < ROLE_PROBLEM_REPORTED_FOR);
-        list_error.or(stuck).or(replicas).or(role.map(|(_, problem)| problem.clone()))
+        list_error
+            .or(stuck)
+            .or(replicas)
+            .or(role.map(|(_, problem)| problem.clone()))
     }
 }

@@ -17,15 +17,17 @@ use serde_json::json;
 use symbolon_accounts::password::Password;
 use symbolon_client::voucher::VOUCHER_BYTES_MAX;
 use symbolon_client::{Code, Error, Identity};
-use symbolon_http::places::{Crowd, SlotOwner};
+use symbolon_http::places::{SlotOwner, SlotPool};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::daemon::Gateway;
-use crate::limits::{RESPONSE_TIMEOUT, BODY_BYTES_MAX, CONNECTIONS_MAX};
-use crate::messages::{HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, ErrorResponse, TOKEN_HEADER};
+use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, RESPONSE_TIMEOUT};
+use crate::messages::{
+    ErrorResponse, HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, TOKEN_HEADER,
+};
 use crate::{lock, metrics};
 
 const JSON: &str = "application/json";
@@ -48,13 +50,16 @@ pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
 
 /// Accepts and serves connections. The newest connection always gets a slot, so a flood evicts its own connections.
 pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: TlsAcceptor) -> Infallible {
-    let connections = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
                 let (eviction_sender, evicted) = oneshot::channel::<()>();
                 let (slot, _) = connections.enter(SlotOwner::at(from.ip()), eviction_sender);
-                let serving = timeout(RESPONSE_TIMEOUT, handle_connection(Arc::clone(gateway), stream, tls.clone()));
+                let serving = timeout(
+                    RESPONSE_TIMEOUT,
+                    handle_connection(Arc::clone(gateway), stream, tls.clone()),
+                );
                 tokio::spawn(async move {
                     // If the connection breaks, the client retries.
                     tokio::select! { _ = serving => {}, _ = evicted => {} }
@@ -117,7 +122,9 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
     Ok(match (head.method.as_str(), head.uri.path(), lease_request) {
         ("GET", HEALTH_PATH, _) => json!(Vec::from_iter(lock(&gateway.databases).keys())),
         ("LIST", path, _) => {
-            let database = path.strip_prefix(LOOKUP_PATH).and_then(|rest| rest.strip_suffix("/creds"));
+            let database = path
+                .strip_prefix(LOOKUP_PATH)
+                .and_then(|rest| rest.strip_suffix("/creds"));
             json!(gateway.list(token, database.ok_or_else(unknown)?).await?)
         }
         ("PUT", RENEW_PATH, Some(lease_request)) => json!(gateway.renew(token, lease_request.lease_id).await?),

@@ -14,8 +14,8 @@ use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::ask::Request;
-use crate::limits::{DEPENDENCY_TIMEOUT, TERM_S_MAX};
-use crate::messages::{LeaseResponse, LeaseId, LeaseRequest, Login, RENEW_PATH, REVOKE_PATH};
+use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
+use crate::messages::{LeaseId, LeaseRequest, LeaseResponse, Login, RENEW_PATH, REVOKE_PATH};
 use crate::roles::{Role, RoleName, parse};
 use crate::{Tell, is_refusal, line};
 
@@ -161,7 +161,7 @@ impl Lease {
     /// Fails with [`Code::LeaseOver`] if the lease is over. After any other error, a retry may succeed.
     pub async fn renew(&self) -> Result<Duration, Error> {
         let granted: LeaseResponse<()> = self.ask(RENEW_PATH, None).await?;
-        Ok(Duration::from_secs(granted.lease_duration.min(TERM_S_MAX)))
+        Ok(Duration::from_secs(granted.lease_duration.min(TTL_S_MAX)))
     }
 
     /// Gets a new voucher. While the nodes do not answer, the previous voucher is kept.
@@ -184,7 +184,8 @@ impl Lease {
         match self.ask(REVOKE_PATH, None).await {
             // Gateways or nodes may have changed since the last read.
             Err(error)
-                if matches!(error.code, Code::NoGateway | Code::BadSignature) && self.refresh_voucher().await.is_ok() =>
+                if matches!(error.code, Code::NoGateway | Code::BadSignature)
+                    && self.refresh_voucher().await.is_ok() =>
             {
                 self.ask(REVOKE_PATH, None).await
             }

@@ -5,9 +5,9 @@ use std::time::Duration;
 /// The default port of a gateway, which is the same as Vault's.
 pub const PORT: u16 = 8200;
 /// The shortest TTL, in seconds. A sweep must see each expiry before it is due.
-pub const TERM_S_MIN: u64 = 30;
+pub const TTL_S_MIN: u64 = 30;
 /// The longest TTL, in seconds. A hostile program can keep its account for this long.
-pub const TERM_S_MAX: u64 = 86_400;
+pub const TTL_S_MAX: u64 = 86_400;
 /// The TTL before the first renewal, in seconds. It is short because the program may never have received the response.
 pub(crate) const INITIAL_TTL_S: u64 = 120;
 /// The maximum age of a voucher that creates or renews a lease, in seconds.
@@ -51,6 +51,6 @@ pub(crate) const BODY_BYTES_MAX: usize = 4 * 1024;
 /// The maximum size of a response, which may list 100,000 leases.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const _: () = assert!(2 * SWEEP_EVERY.as_secs() < TERM_S_MIN);
+const _: () = assert!(2 * SWEEP_EVERY.as_secs() < TTL_S_MIN);
 const _: () = assert!(VOUCHER_AGE_S_MAX + DATABASE_TIMEOUT.as_secs() < ACCOUNT_RETENTION_S);
 const _: () = assert!(DEPENDENCY_TIMEOUT.as_secs() + DATABASE_TIMEOUT.as_secs() < RESPONSE_TIMEOUT.as_secs());

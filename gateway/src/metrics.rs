@@ -36,9 +36,14 @@ fn labels(pairs: &[(&str, &str)]) -> String {
 #[must_use]
 pub fn of_rotations(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
     let running = || rotations.iter().filter(|(_, rotation_record)| !rotation_record.paused);
-    let due = running().map(|(path, rotation_record)| (labels(&[("path", path.as_str())]), rotation_record.due_ms() / 1000));
-    let held_up = running()
-        .filter_map(|(path, rotation_record)| Some((labels(&[("path", path.as_str()), ("why", rotation_record.held_up.as_ref()?)]), 1)));
+    let due =
+        running().map(|(path, rotation_record)| (labels(&[("path", path.as_str())]), rotation_record.due_ms() / 1000));
+    let held_up = running().filter_map(|(path, rotation_record)| {
+        Some((
+            labels(&[("path", path.as_str()), ("why", rotation_record.held_up.as_ref()?)]),
+            1,
+        ))
+    });
     let mut text = String::new();
     append_metric(
         &mut text,

@@ -35,7 +35,7 @@ pub const LATE_MS: u64 = 2 * 3_600_000;
 
 /// Which rotations the caller may list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sees {
+pub enum RotationScope {
     /// The caller sees all rotations, so entries about any others are stale.
     All,
     /// The caller sees only the rotations of one gateway.
@@ -75,7 +75,11 @@ pub async fn prepare(client: &Client) -> Result<(), Error> {
 }
 
 /// Updates the metadata from these rotation records.
-pub(crate) async fn retell(client: &Client, rotations: &[(Path, Rotation)], sees: Sees) -> Result<(), Error> {
+pub(crate) async fn publish_overdue(
+    client: &Client,
+    rotations: &[(Path, Rotation)],
+    sees: RotationScope,
+) -> Result<(), Error> {
     change(client, |overdue| overdue.update_from(rotations, sees)).await
 }
 
@@ -119,7 +123,10 @@ async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Er
             result => return result.map(drop),
         }
     }
-    Err(Error::new(Code::Conflict, format!("{PATH} keeps being modified concurrently")))
+    Err(Error::new(
+        Code::Conflict,
+        format!("{PATH} keeps being modified concurrently"),
+    ))
 }
 
 /// Returns the earliest time that is not 0.
@@ -161,7 +168,8 @@ impl Overdue {
             }
         }
         // Released builds write only the times of all rotations together.
-        let [next_ms, oldest_ms] = [NEXT_DUE_KEY, OLDEST_PASSWORD_KEY].map(|key| entries.get(key).map_or(0, |text| number(text)));
+        let [next_ms, oldest_ms] =
+            [NEXT_DUE_KEY, OLDEST_PASSWORD_KEY].map(|key| entries.get(key).map_or(0, |text| number(text)));
         if overdue.times.is_empty() && oldest_ms != 0 {
             overdue.times.insert(TIMES_PREFIX.to_owned(), (next_ms, oldest_ms));
         }
@@ -170,18 +178,22 @@ impl Overdue {
 
     fn entries(&self) -> BTreeMap<String, String> {
         let problems = self.problems.iter().enumerate();
-        let problems = problems.map(|(number, (path, reason))| (format!("{number:02}"), format!("{path}{SEPARATOR}{reason}")));
+        let problems =
+            problems.map(|(number, (path, reason))| (format!("{number:02}"), format!("{path}{SEPARATOR}{reason}")));
         let mut times = Vec::from_iter(&self.times);
         times.sort_by_key(|(_, times)| **times);
         let times = times
             .into_iter()
             .map(|(key, (next_ms, oldest_ms))| (key.clone(), format!("{next_ms} {oldest_ms}")));
-        let notes = self
-            .notes
-            .iter()
-            .map(|(key, (at_ms, text))| (key.clone(), format!("{at_ms} {}", text.replace(SEPARATOR, ESCAPED_SEPARATOR))));
+        let notes = self.notes.iter().map(|(key, (at_ms, text))| {
+            (
+                key.clone(),
+                format!("{at_ms} {}", text.replace(SEPARATOR, ESCAPED_SEPARATOR)),
+            )
+        });
         let (next_ms, oldest_ms) = self.earliest();
-        let all = [(NEXT_DUE_KEY, next_ms), (OLDEST_PASSWORD_KEY, oldest_ms)].map(|(key, ms)| (key.to_owned(), ms.to_string()));
+        let all = [(NEXT_DUE_KEY, next_ms), (OLDEST_PASSWORD_KEY, oldest_ms)]
+            .map(|(key, ms)| (key.to_owned(), ms.to_string()));
         let all = all
             .into_iter()
             .chain(times.take(ENTRIES_PER_KIND_MAX))
@@ -200,15 +212,16 @@ impl Overdue {
         (earliest(next), earliest(oldest))
     }
 
-    fn update_from(&mut self, rotations: &[(Path, Rotation)], sees: Sees) {
-        if sees == Sees::All {
+    fn update_from(&mut self, rotations: &[(Path, Rotation)], sees: RotationScope) {
+        if sees == RotationScope::All {
             self.problems.clear();
             self.times.clear();
         }
         let key = |rotation: &Rotation| key(TIMES_PREFIX, &rotation.by.to_string());
         for (path, rotation) in rotations {
             self.problems.remove(path.as_str());
-            self.times.retain(|other, _| *other != key(rotation) && other != TIMES_PREFIX);
+            self.times
+                .retain(|other, _| *other != key(rotation) && other != TIMES_PREFIX);
         }
         for (path, record) in rotations.iter().filter(|(_, record)| !record.paused) {
             let (next_ms, oldest_ms) = self.times.entry(key(record)).or_default();
@@ -263,14 +276,14 @@ pub(crate) mod tests {
     }
 
     /// Applies a rotation, and returns the state as the next reader would parse it.
-    fn after(mut overdue: Overdue, record: (Path, Rotation), sees: Sees) -> Overdue {
+    fn after(mut overdue: Overdue, record: (Path, Rotation), sees: RotationScope) -> Overdue {
         overdue.update_from(&[record], sees);
         Overdue::of(&overdue.entries())
     }
 
     #[test]
     fn what_is_held_up_or_forgotten_is_warned_of() {
-        let healthy = after(Overdue::default(), rotation("db", None), Sees::All);
+        let healthy = after(Overdue::default(), rotation("db", None), RotationScope::All);
         assert_eq!(healthy.warnings(5_000 + LATE_MS, 2_000), [""; 0]);
         let late = healthy.warnings(5_001 + LATE_MS, 0);
         assert!(
@@ -279,8 +292,12 @@ pub(crate) mod tests {
         );
         let restored = healthy.warnings(5_000, 2_001);
         assert!(restored[0].ends_with("symbolon rotation run"), "{restored:?}");
-        let warnings = after(healthy, rotation("db", Some("shop is still used")), Sees::All).warnings(u64::MAX, 0);
-        assert_eq!(warnings, ["the password at prod/db does not change: shop is still used"]);
+        let warnings =
+            after(healthy, rotation("db", Some("shop is still used")), RotationScope::All).warnings(u64::MAX, 0);
+        assert_eq!(
+            warnings,
+            ["the password at prod/db does not change: shop is still used"]
+        );
     }
 
     #[test]
@@ -289,14 +306,18 @@ pub(crate) mod tests {
         let mut later = rotation("c", None);
         later.1.every_s = 1 << 30;
         for record in [rotation("a", Some("away")), rotation("b", None), later] {
-            overdue = after(overdue, record, Sees::Some);
+            overdue = after(overdue, record, RotationScope::Some);
         }
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 0).len(), 2);
     }
 
     #[test]
     fn the_entries_of_released_builds_are_read() {
-        let entries = [("00", "prod/db: away"), (NEXT_DUE_KEY, "5000"), (OLDEST_PASSWORD_KEY, "2000")];
+        let entries = [
+            ("00", "prod/db: away"),
+            (NEXT_DUE_KEY, "5000"),
+            (OLDEST_PASSWORD_KEY, "2000"),
+        ];
         let overdue = Overdue::of(&entries.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 2_001).len(), 3);
     }

@@ -112,17 +112,9 @@ impl Records for Cluster {
 /// Converts a database server's error to an error for the user.
 #[must_use]
 pub fn told(cause: AccountError) -> Error {
-    let code = if cause.is_final() {
-        Code::LeaseOver
-    } else {
-        Code::Local
-    };
+    let code = if cause.is_final() { Code::LeaseOver } else { Code::Local };
     let error = Error::new(code, cause.message);
-    cause
-        .because
-        .into_iter()
-        .fold(error, Error::because)
-        .next(cause.next)
+    cause.because.into_iter().fold(error, Error::because).next(cause.next)
 }
 
 /// Converts an error of a database server or of the record store to an error for the user.

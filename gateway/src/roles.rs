@@ -168,5 +168,8 @@ pub(crate) async fn enter(
             return Ok(after.rest.get("for_s").and_then(serde_json::Value::as_u64));
         }
     }
-    Err(Error::new(Code::Conflict, format!("{path} keeps being modified concurrently")))
+    Err(Error::new(
+        Code::Conflict,
+        format!("{path} keeps being modified concurrently"),
+    ))
 }

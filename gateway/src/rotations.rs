@@ -10,7 +10,7 @@ use symbolon_client::{Client, Code, Error};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
-use crate::overdue::{self, Sees, restored_ms};
+use crate::overdue::{self, RotationScope, restored_ms};
 use crate::records::{Cluster, failed};
 
 /// The maximum number of databases and programs that are rotated concurrently.
@@ -60,7 +60,10 @@ pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)
             .and_then(|path| Path::parse(path.trim_start_matches('/')).ok());
         match find(&cluster, record.as_str()).await.map_err(failed) {
             // Removed records still show in their folder.
-            Ok(found) => all.extend(path.zip(found).map(|(path, (_, rotation_record))| (path, rotation_record))),
+            Ok(found) => all.extend(
+                path.zip(found)
+                    .map(|(path, (_, rotation_record))| (path, rotation_record)),
+            ),
             // A record that is damaged, or that a newer build has written, does not block the others.
             Err(error)
                 if matches!(error.code, Code::Local | Code::NoValidFragment)
@@ -79,9 +82,13 @@ pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)
 ///
 /// # Errors
 /// Fails like [`all`].
-pub async fn retell(client: &Client, sees: Sees, tell: News<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
+pub async fn publish_overdue(
+    client: &Client,
+    sees: RotationScope,
+    tell: News<'_>,
+) -> Result<Vec<(Path, Rotation)>, Error> {
     let all = all(client, tell).await?;
-    if let Err(error) = overdue::retell(client, &all, sees).await {
+    if let Err(error) = overdue::publish_overdue(client, &all, sees).await {
         tell(Ok(format!(
             "warning: symbolon status cannot show what is overdue: {}",
             error.message
@@ -98,20 +105,25 @@ pub async fn retell(client: &Client, sees: Sees, tell: News<'_>) -> Result<Vec<(
 pub async fn run_due(
     client: &Client,
     programs: &Programs,
-    sees: Sees,
+    sees: RotationScope,
     tell: News<'_>,
 ) -> Result<Vec<(Path, Rotation)>, Error> {
     let times = Times::of(client).await;
     let mut groups = BTreeMap::<String, Vec<_>>::new();
     for (path, rotation_record) in all(client, tell).await? {
-        groups.entry(rotation_record.by.to_string()).or_default().push((path, rotation_record));
+        groups
+            .entry(rotation_record.by.to_string())
+            .or_default()
+            .push((path, rotation_record));
     }
     let cluster = Cluster::checking(client.clone()).await?;
     let groups = futures::stream::iter(groups.into_values());
     groups
-        .for_each_concurrent(CONCURRENCY_MAX, |group| run_group(&cluster, programs, group, times, tell))
+        .for_each_concurrent(CONCURRENCY_MAX, |group| {
+            run_group(&cluster, programs, group, times, tell)
+        })
         .await;
-    retell(client, sees, tell).await
+    publish_overdue(client, sees, tell).await
 }
 
 /// Runs the rotations of one database or program, one after the other.
@@ -131,7 +143,10 @@ async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rot
                 error.message.clone()
             }
             (_, Some((reason, matters)))
-                if *matters || rotation_record.is_under_way() || rotation_record.due_ms() <= request.now_ms || request.now =>
+                if *matters
+                    || rotation_record.is_in_progress()
+                    || rotation_record.due_ms() <= request.now_ms
+                    || request.now =>
             {
                 reason.clone()
             }
@@ -139,9 +154,9 @@ async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rot
             (_, None) => {
                 let result = run(cluster, programs, path.as_str(), request, &|_| {}).await;
                 if let Err(Failed::Trouble(cause)) = &result
-                    && (cause.is_of_own_login() || cause.is_of_absence())
+                    && (cause.is_manager_login_rejected() || cause.is_unreachable())
                 {
-                    failing = Some((cause.brief(), cause.is_of_own_login()));
+                    failing = Some((cause.brief(), cause.is_manager_login_rejected()));
                 }
                 let news = result.map_err(failed).and_then(|outcome| ended(&path, &outcome));
                 news.transpose().into_iter().for_each(tell);

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use symbolon_accounts::lease::{Account, Holder, Id, Lender};
+use symbolon_accounts::lease::{Account, Holder, Id, LeaseSession};
 use symbolon_client::Error;
 use symbolon_crypto::enc::sha256;
 use tokio::sync::Notify;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::answers::short_fingerprint;
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
-use crate::limits::{ACCOUNT_RETENTION_S, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY, DATABASE_TIMEOUT};
+use crate::limits::{ACCOUNT_RETENTION_S, DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY};
 use crate::roles::path_of;
 use crate::{line, lock};
 
@@ -103,7 +103,10 @@ async fn orphaned_accounts(gateway: &Gateway, database: &str, mut held: Vec<Acco
     let is_active = |holder: Holder| {
         let role = format!("{}/{}", path_of(database), holder.role);
         live.get(&holder.principal).is_some_and(|principal| {
-            principal.keys.iter().any(|key| short_fingerprint(&sha256(key)) == holder.key)
+            principal
+                .keys
+                .iter()
+                .any(|key| short_fingerprint(&sha256(key)) == holder.key)
                 && !principal.suspensions.iter().any(|part| part.covers(&role))
         })
     };
@@ -127,7 +130,11 @@ async fn clear_replicas(served: &ServedDatabase) -> Result<(), Error> {
             Instant::now() + DEPENDENCY_TIMEOUT,
             &arguments,
             |lender, (name, record, address)| {
-                Box::pin(async move { lender.clear(&mut Lender::log_in(name, record, address).await?).await })
+                Box::pin(async move {
+                    lender
+                        .clear(&mut LeaseSession::log_in(name, record, address).await?)
+                        .await
+                })
             },
         );
         result = result.and(

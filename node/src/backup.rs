@@ -187,10 +187,17 @@ fn pack(staging: &Path, to: &Path) -> Result<(), BackupCommandError> {
         return archive(staging, io::stdout().lock()).map_err(file_error(to));
     }
     let mut new = File::options();
-    let file = new.write(true).create_new(true).mode(0o600).open(to).map_err(file_error(to))?;
+    let file = new
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(to)
+        .map_err(file_error(to))?;
     let handle = file.try_clone().map_err(file_error(to))?;
     let packed = archive(staging, file).and_then(|()| handle.sync_all());
-    let packed = packed.and_then(|()| verify_archive(staging, to)).map_err(file_error(to));
+    let packed = packed
+        .and_then(|()| verify_archive(staging, to))
+        .map_err(file_error(to));
     if packed.is_err() {
         // A broken file must not pass for a backup. If this fails too, the caller still gets the first error.
         let _ = std::fs::remove_file(to);
@@ -273,7 +280,9 @@ pub(crate) fn fetch(config: &Config, from: &Path) -> Result<(), BackupCommandErr
         clear(&staging)?;
         restored.map_err(|error| match error {
             // The archive is truncated between two of its files.
-            BackupCommandError::Store(BackupError::NoStore { .. }) => BackupCommandError::Truncated { path: from.to_owned() },
+            BackupCommandError::Store(BackupError::NoStore { .. }) => {
+                BackupCommandError::Truncated { path: from.to_owned() }
+            }
             error => error,
         })
     } else {

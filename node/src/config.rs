@@ -319,15 +319,19 @@ impl Config {
             reason: Box::new(reason),
         };
         let explicit: toml::Table = toml::from_str(text).map_err(syntax)?;
-        config.to_annotated_toml(&explicit).map_err(|reason| ConfigError::Unwritable {
-            path: path.to_owned(),
-            reason: Box::new(reason),
-        })
+        config
+            .to_annotated_toml(&explicit)
+            .map_err(|reason| ConfigError::Unwritable {
+                path: path.to_owned(),
+                reason: Box::new(reason),
+            })
     }
 
     fn to_annotated_toml(&self, explicit: &toml::Table) -> Result<String, toml::ser::Error> {
         let mut table = toml::Table::try_from(self)?;
-        table.entry("address").or_insert_with(|| self.advertised_address().into());
+        table
+            .entry("address")
+            .or_insert_with(|| self.advertised_address().into());
         let nothing = toml::Table::new();
         let (mut plain, mut nested) = (String::new(), String::new());
         for (name, value) in &table {
@@ -521,7 +525,11 @@ impl Config {
 
 /// Formats `name = value`, marked as a default if the file does not set it.
 fn line(name: &str, value: &toml::Value, explicit: &toml::Table) -> String {
-    let mark = if explicit.contains_key(name) { "" } else { "   # default" };
+    let mark = if explicit.contains_key(name) {
+        ""
+    } else {
+        "   # default"
+    };
     format!("{name} = {value}{mark}\n")
 }
 

@@ -5,7 +5,7 @@
 use quinn::Connection;
 use std::net::IpAddr;
 use symbolon_crypto::Hash;
-use symbolon_http::places::{Admitted, Crowd, SlotOwner};
+use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 
@@ -27,18 +27,18 @@ const UNKNOWN_MAX: usize = 4_096;
 
 /// The open inbound connections, in a bounded pool for each kind of client.
 pub(crate) struct InboundConnections {
-    handshakes: Crowd<oneshot::Sender<()>>,
-    unregistered: Crowd<Connection>,
-    clients: Crowd<Connection>,
-    peers: Crowd<Connection>,
+    handshakes: SlotPool<oneshot::Sender<()>>,
+    unregistered: SlotPool<Connection>,
+    clients: SlotPool<Connection>,
+    peers: SlotPool<Connection>,
 }
 
 impl InboundConnections {
     pub(crate) fn new(nodes: usize) -> Self {
         Self {
-            handshakes: Crowd::new(HANDSHAKES_MAX, HANDSHAKES_MAX),
-            unregistered: Crowd::new(UNREGISTERED_MAX, UNREGISTERED_MAX),
-            clients: Crowd::new(CLIENTS_MAX, PER_KEY_MAX),
+            handshakes: SlotPool::new(HANDSHAKES_MAX, HANDSHAKES_MAX),
+            unregistered: SlotPool::new(UNREGISTERED_MAX, UNREGISTERED_MAX),
+            clients: SlotPool::new(CLIENTS_MAX, PER_KEY_MAX),
             peers: peers(nodes),
         }
     }
@@ -46,7 +46,7 @@ impl InboundConnections {
     /// Closes all connections, because the cluster's nodes have changed.
     pub(crate) fn close_all(&self) {
         let all = [&self.unregistered, &self.clients, &self.peers];
-        for connection in all.into_iter().flat_map(Crowd::all) {
+        for connection in all.into_iter().flat_map(SlotPool::all) {
             connection.close(CLOSED_OTHER_NODES.into(), b"other nodes are in force");
         }
     }
@@ -84,11 +84,14 @@ impl InboundConnections {
     }
 }
 
-fn peers<T>(nodes: usize) -> Crowd<T> {
-    Crowd::new(PER_NODE_MAX * nodes.max(1), PER_NODE_MAX)
+fn peers<T>(nodes: usize) -> SlotPool<T> {
+    SlotPool::new(PER_NODE_MAX * nodes.max(1), PER_NODE_MAX)
 }
 
-fn close_displaced((slot, displaced): (Admitted<Connection>, Option<Connection>), reason: &[u8]) -> Admitted<Connection> {
+fn close_displaced(
+    (slot, displaced): (Admitted<Connection>, Option<Connection>),
+    reason: &[u8],
+) -> Admitted<Connection> {
     if let Some(displaced) = displaced {
         displaced.close(4_u32.into(), reason);
     }

@@ -107,6 +107,8 @@ pub(crate) fn ask(data: &Path) -> io::Result<Option<DatabaseCopy>> {
             _connection: connection,
         })),
         "" => Err(io::Error::other("run it as the user of the node")),
-        reply => Err(io::Error::other(format!("the node could not copy its database: {reply}"))),
+        reply => Err(io::Error::other(format!(
+            "the node could not copy its database: {reply}"
+        ))),
     }
 }

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_custody::gate::clock_apart;
-use symbolon_http::places::{Admitted, Crowd, SlotOwner};
+use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
 use symbolon_node_core::{Member, Standing, Tasks, status};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -65,7 +65,7 @@ pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
         Ok(listener) => listener,
         Err(reason) => return tracing::error!(%reason, %listen, "health and metrics are not served"),
     };
-    let connections = Crowd::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     // The connection tasks are aborted together with this task.
     let tasks = Tasks::default();
     loop {
@@ -139,7 +139,8 @@ async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
 /// matches its clock.
 async fn ready(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let timely = clock_apart(clocks::wall_ms(), member.shown.load().clocks_ms).is_none();
-    let serves = member.standing() == Standing::Serving && member.leader().is_some() && member.log_moves() && timely;
+    let serves =
+        member.standing() == Standing::Serving && member.leader().is_some() && member.is_log_advancing() && timely;
     json(
         if serves {
             StatusCode::OK

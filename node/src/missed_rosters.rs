@@ -18,7 +18,7 @@ pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash)
     loop {
         tokio::time::sleep(INTERVAL).await;
         let unknown_peers = peers.take_unknown_peers();
-        if member.log_moves() {
+        if member.is_log_advancing() {
             continue;
         }
         let others = member.roster.nodes.iter().filter(|node| node.index != member.node);

@@ -73,7 +73,8 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
             Ok((_, Err(invalid), _)) => invalid.to_string(),
             Err(error) => error.in_one_line(),
         };
-        let is_new = reason_sender.send_if_modified(|now| now.as_ref() != Some(&wait_reason) && now.replace(wait_reason.clone()).is_some());
+        let is_new = reason_sender
+            .send_if_modified(|now| now.as_ref() != Some(&wait_reason) && now.replace(wait_reason.clone()).is_some());
         if is_new {
             tracing::warn!("{wait_reason}");
             let status = format!("joining: {wait_reason}");

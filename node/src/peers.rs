@@ -244,7 +244,9 @@ impl Peers {
         let Some(newest) = self.fences.newest(node) else {
             return true;
         };
-        let Some(leaf) = peer_certificate(connection) else { return false };
+        let Some(leaf) = peer_certificate(connection) else {
+            return false;
+        };
         if newest.tls_key == leaf.key.spki().as_slice() {
             return true;
         }
@@ -366,7 +368,9 @@ impl symbolon_node_core::Peers for Peers {
                 kind: Some(peer_request::Kind::Gossip(v1::Gossip::default())),
             };
             peer_certificate(&connection).is_some_and(|leaf| leaf.key == *tls_key)
-                && send_request(&connection, request.encode_to_vec().into()).await.is_some()
+                && send_request(&connection, request.encode_to_vec().into())
+                    .await
+                    .is_some()
         })
     }
 

@@ -34,7 +34,7 @@ use symbolon_crypto::sign::{Ed25519SigningKey, SigningKey};
 use symbolon_custody::boot::{self, PublicKeys};
 use symbolon_custody::fragments::{Holder, HolderError};
 use symbolon_node_core::fences::Fences;
-use symbolon_node_core::succession::{Legacy, known_rosters};
+use symbolon_node_core::succession::{Handover, known_rosters};
 use symbolon_node_core::{
     Archive, ArchiveError, Boot, Member, Parts, Standing, StartError, count_boot, keep_own_boots,
 };
@@ -178,13 +178,16 @@ impl From<symbolon_hsm::RootError> for RunError {
 /// Returns a warning if this node's address in the roster differs from the one in its configuration.
 pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Option<String> {
     let (listed, own) = (&roster.node(config.node)?.address, config.advertised_address());
-    (*listed != own).then(|| format!("others look for this node at {listed}, as the roster says; `address` here is {own}"))
+    (*listed != own)
+        .then(|| format!("others look for this node at {listed}, as the roster says; `address` here is {own}"))
 }
 
 /// Opens the HSM token, and unwraps the keys that need no operators.
 pub(crate) fn unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, RunError> {
     let token = open_own_token(config, roster)?;
-    let member = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
+    let member = roster
+        .node(config.node)
+        .ok_or(RunError::IdentityMismatch(config.node))?;
     Ok(Unsealing::start(
         config,
         roster.cluster,
@@ -197,7 +200,9 @@ pub(crate) fn unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, R
 pub(crate) fn open_own_token(config: &Config, roster: &Roster) -> Result<Token, RunError> {
     let token = Token::open(config)?;
     token.verify()?;
-    let member = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
+    let member = roster
+        .node(config.node)
+        .ok_or(RunError::IdentityMismatch(config.node))?;
     match token.root.public_key(&token.identity)? == member.identity.spki() {
         true => Ok(token),
         false => Err(RunError::IdentityMismatch(config.node)),
@@ -415,7 +420,7 @@ struct NodeResources {
 struct MemberSetup {
     rosters: Rosters,
     boot: Boot,
-    legacy: Option<Legacy>,
+    legacy: Option<Handover>,
 }
 
 /// The reason why a member stopped.
@@ -524,7 +529,9 @@ impl NodeResources {
         let fences = Arc::new(Fences::open(self.store.local(), &roster)?);
         let elsewhere = rosters::elsewhere(config, &roster)?;
         let (peers, refusals) = peers(&roster, &fences, &self.endpoint, &self.leaf, &boot.statement, elsewhere)?;
-        let own = roster.node(config.node).ok_or(RunError::IdentityMismatch(config.node))?;
+        let own = roster
+            .node(config.node)
+            .ok_or(RunError::IdentityMismatch(config.node))?;
         let info = token.root.info()?;
         let archive = config.archive.as_ref();
         let archive = archive

@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_http::places::{Admitted, Crowd, SlotOwner};
+use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
 use symbolon_wire::frame::{ALPN_UNSEAL, CLOSED_SEALED};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;
@@ -58,7 +58,7 @@ pub(crate) async fn wait(
         let routes = http::waiting_routes(config.node, "sealed", unsealing.sealed.subscribe());
         tokio::spawn(http::serve(routes, http.listen))
     });
-    let strangers = Crowd::new(UNREGISTERED_MAX, UNREGISTERED_MAX);
+    let strangers = SlotPool::new(UNREGISTERED_MAX, UNREGISTERED_MAX);
     let mut sealed = unsealing.sealed.subscribe();
     let mut connections = JoinSet::new();
     loop {

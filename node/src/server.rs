@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use symbolon_http::places::Admitted;
-use symbolon_node_core::message_memory::{Budgets, NotArrived};
-use symbolon_node_core::peer_requests::{self, NotIntroduced};
+use symbolon_node_core::message_memory::{Budgets, ReceiveError};
+use symbolon_node_core::peer_requests::{self, IntroductionError};
 use symbolon_node_core::requests::{self, Client, failed, is_registered};
 use symbolon_node_core::{Member, count, error};
 use symbolon_wire::Code;
@@ -254,7 +254,7 @@ async fn request(
                 None => return,
             }
         }
-        Err(NotArrived::Gone) => return,
+        Err(ReceiveError::Gone) => return,
         Err(refused) => (failed(receive_error(member, refused, bytes_max)), None),
     };
     // A client that has disconnected is not an error.
@@ -266,24 +266,24 @@ async fn request(
 }
 
 /// Returns the error for a request that could not be received.
-fn receive_error(member: &Member, cause: NotArrived, bytes_max: usize) -> v1::Error {
+fn receive_error(member: &Member, cause: ReceiveError, bytes_max: usize) -> v1::Error {
     match cause {
-        NotArrived::TooLarge if bytes_max < REQUEST_BYTES_MAX => error(
+        ReceiveError::TooLarge if bytes_max < REQUEST_BYTES_MAX => error(
             Code::UnknownKey,
             format!("the connection's key belongs to no live principal, and may send at most {bytes_max} bytes"),
             "ask an operator to register it: symbolon agent register",
         ),
-        NotArrived::TooLarge => {
+        ReceiveError::TooLarge => {
             count(&member.counters.malformed);
             let message = format!("a request has at most {bytes_max} bytes");
             error(Code::TooLarge, message, "send a smaller value")
         }
-        NotArrived::Late => error(
+        ReceiveError::Late => error(
             Code::Timeout,
             "the request was not received completely in time",
             "send it again",
         ),
-        NotArrived::Full | NotArrived::Gone => error(
+        ReceiveError::Full | ReceiveError::Gone => error(
             Code::Overloaded,
             "too many requests arrive at once",
             "try again after a pause",
@@ -333,7 +333,9 @@ async fn introduced(
     certified: u16,
 ) -> Option<(u16, v1::BootKeys, Budgets)> {
     introduce(&member.hello, connection).await?;
-    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.accept_bi()).await.ok()?;
+    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.accept_bi())
+        .await
+        .ok()?;
     let (mut send, mut receive) = first.ok()?;
     let strangers = member.intake.of_strangers();
     let arrived = streams::read_message(&mut receive, INTRODUCTION_BYTES_MAX, &strangers).await;
@@ -344,14 +346,14 @@ async fn introduced(
             send.finish().ok()?;
             Some((certified, statement, member.intake.of_peer(certified)?))
         }
-        Err(NotIntroduced::Told(refusal)) => {
+        Err(IntroductionError::Told(refusal)) => {
             send.write_all(&refusal).await.ok()?;
             send.finish().ok()?;
             // Lets the peer read the reason before the connection ends.
             let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, send.stopped()).await;
             None
         }
-        Err(NotIntroduced::Stranger) => None,
+        Err(IntroductionError::Stranger) => None,
     }
 }
 
@@ -363,15 +365,15 @@ async fn peer_request(
     mut receive: RecvStream,
 ) {
     // `held` lives as long as the message is processed.
-    let ReceivedMessage { bytes, held: _held } = match streams::read_message(&mut receive, PEER_FRAME_BYTES_MAX, budgets).await
-    {
-        Ok(arrived) => arrived,
-        Err(NotArrived::TooLarge) => {
-            count(&member.counters.malformed);
-            return tracing::warn!(node, "a node sent more than {PEER_FRAME_BYTES_MAX} bytes at once");
-        }
-        Err(_) => return,
-    };
+    let ReceivedMessage { bytes, held: _held } =
+        match streams::read_message(&mut receive, PEER_FRAME_BYTES_MAX, budgets).await {
+            Ok(arrived) => arrived,
+            Err(ReceiveError::TooLarge) => {
+                count(&member.counters.malformed);
+                return tracing::warn!(node, "a node sent more than {PEER_FRAME_BYTES_MAX} bytes at once");
+            }
+            Err(_) => return,
+        };
     let Some(frame) = peer_requests::answer(member, (node, statement), bytes).await else {
         return;
     };

@@ -62,7 +62,10 @@ impl ServiceError {
 /// Returns whether a command that needs the HSM token has to run as the service.
 pub(crate) fn is_needed(config: &Config) -> bool {
     let uses_credential = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
-    uses_credential && geteuid().is_root() && std::env::var_os("CREDENTIALS_DIRECTORY").is_none() && Path::new(CREDENTIAL).exists()
+    uses_credential
+        && geteuid().is_root()
+        && std::env::var_os("CREDENTIALS_DIRECTORY").is_none()
+        && Path::new(CREDENTIAL).exists()
 }
 
 /// Returns the service's user and group, which are the owners of its data directory.
@@ -192,7 +195,10 @@ struct CredentialsDirectory(PathBuf);
 
 impl CredentialsDirectory {
     fn make(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
-        let folder = Self(PathBuf::from(format!("{RUNTIME_DIR}/symbolon-node.{}", std::process::id())));
+        let folder = Self(PathBuf::from(format!(
+            "{RUNTIME_DIR}/symbolon-node.{}",
+            std::process::id()
+        )));
         std::fs::DirBuilder::new().mode(0o700).create(&folder.0)?;
         let path = folder.0.join("pin");
         let mut options = std::fs::OpenOptions::new();

@@ -104,7 +104,8 @@ pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
             found: config.node,
         });
     }
-    if config.region != setup.region || config.advertised_address() != setup.address || config.cluster != setup.cluster {
+    if config.region != setup.region || config.advertised_address() != setup.address || config.cluster != setup.cluster
+    {
         return Err(SetupError::Differs { path: path.clone() });
     }
     service::create_owned_directory(Path::new(TOKEN_DIR), service::owner(&config)?)?;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quinn::RecvStream;
 use std::time::Duration;
-use symbolon_node_core::message_memory::{Budgets, NotArrived};
+use symbolon_node_core::message_memory::{Budgets, ReceiveError};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The time within which a whole request must arrive.
@@ -21,22 +21,22 @@ pub(crate) async fn read_message(
     receive: &mut RecvStream,
     bytes_max: usize,
     budgets: &Budgets,
-) -> Result<ReceivedMessage, NotArrived> {
+) -> Result<ReceivedMessage, ReceiveError> {
     let reading = tokio::time::timeout(REQUEST_TIMEOUT, read(receive, bytes_max, budgets));
-    reading.await.unwrap_or(Err(NotArrived::Late))
+    reading.await.unwrap_or(Err(ReceiveError::Late))
 }
 
-async fn read(receive: &mut RecvStream, bytes_max: usize, budgets: &Budgets) -> Result<ReceivedMessage, NotArrived> {
+async fn read(receive: &mut RecvStream, bytes_max: usize, budgets: &Budgets) -> Result<ReceivedMessage, ReceiveError> {
     let (mut bytes, mut held) = (Vec::new(), Vec::new());
     // Copied, because a chunk of one byte may keep a whole batch of datagrams alive.
     while let Some(chunk) = receive
         .read_chunk(bytes_max + 1, true)
         .await
-        .map_err(|_| NotArrived::Gone)?
+        .map_err(|_| ReceiveError::Gone)?
     {
         let length = chunk.bytes.len();
         if bytes.len() + length > bytes_max {
-            return Err(NotArrived::TooLarge);
+            return Err(ReceiveError::TooLarge);
         }
         budgets.take(length, &mut held)?;
         bytes.extend_from_slice(&chunk.bytes);

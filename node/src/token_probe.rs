@@ -213,7 +213,10 @@ mod tests {
         let classify = |answer, hashing_time| classify(answer, hashing_time, Duration::from_millis(500));
         assert_eq!(classify(Some(Ok(())), slow), ProbeResult::Good);
         assert_eq!(classify(None, slow), ProbeResult::Starved);
-        assert_eq!(classify(None, quick), ProbeResult::Failed("no answer in 500 ms".to_owned()));
+        assert_eq!(
+            classify(None, quick),
+            ProbeResult::Failed("no answer in 500 ms".to_owned())
+        );
         for hashing_time in [quick, slow] {
             assert_eq!(
                 classify(Some(Err("gone".to_owned())), hashing_time),

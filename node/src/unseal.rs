@@ -22,14 +22,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use symbolon_consensus::Allowance;
+use symbolon_consensus::RateLimit;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_crypto::unseal::{NodePoint, Part, combine};
 use symbolon_crypto::{Hash, own};
 use symbolon_http::places::Admitted;
-use symbolon_node_core::{Deeds, UnsealKeys, error, lock};
+use symbolon_node_core::{PendingAuditEntries, UnsealKeys, error, lock};
 use symbolon_store::free_bytes;
 use symbolon_wire::frame::{CLOSED_NO_OPERATOR, NO_ROOM};
 use symbolon_wire::ids::ClusterId;
@@ -52,10 +52,10 @@ pub(crate) struct Unsealing {
     token: Arc<Token>,
     inner: Mutex<Inner>,
     /// Limits the requests of clients that are not operators to a sealed node: each one uses the token.
-    strangers: Allowance,
+    strangers: RateLimit,
     /// The sender of operators' actions, for the audit log.
     action_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
-    deeds: Deeds,
+    deeds: PendingAuditEntries,
     /// The reason why the node is still sealed, or `None` once it is unsealed.
     pub(crate) sealed: watch::Sender<Option<String>>,
 }
@@ -111,7 +111,8 @@ pub(crate) async fn serve(
         return connection.close(2_u32.into(), b"exporter");
     }
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
-        let Ok(Ok(frame)) = tokio::time::timeout(server::HANDSHAKE_TIMEOUT, receive.read_to_end(REQUEST_BYTES_MAX)).await
+        let Ok(Ok(frame)) =
+            tokio::time::timeout(server::HANDSHAKE_TIMEOUT, receive.read_to_end(REQUEST_BYTES_MAX)).await
         else {
             return connection.close(3_u32.into(), b"request");
         };
@@ -261,9 +262,9 @@ impl Unsealing {
             rosters: Mutex::default(),
             token,
             inner: Mutex::default(),
-            strangers: Allowance::new(20, Duration::from_millis(500)),
+            strangers: RateLimit::new(20, Duration::from_millis(500)),
             action_sender,
-            deeds: Deeds::new(deeds),
+            deeds: PendingAuditEntries::new(deeds),
             sealed: watch::Sender::new(Some(String::new())),
         };
         let state_key = match (&file.k_token, &file.state_key) {
@@ -295,7 +296,7 @@ impl Unsealing {
     }
 
     /// Returns the queue of operators' actions, for the audit log.
-    pub(crate) fn deeds(&self) -> Deeds {
+    pub(crate) fn deeds(&self) -> PendingAuditEntries {
         self.deeds.clone()
     }
 
@@ -535,7 +536,8 @@ impl Unsealing {
                 quorum.confirmed.push(header.place);
             }
         }
-        self.apply_parts(&mut file, &mut inner).map_err(|failure| internal_error(&failure))
+        self.apply_parts(&mut file, &mut inner)
+            .map_err(|failure| internal_error(&failure))
     }
 
     /// Returns a warning if a sealed node has too little disk space to start. Operators' parts are not accepted until

@@ -193,7 +193,11 @@ impl ReportedEvents {
 
 /// Returns the entry's policy lines that start with `prefix`, without it and joined with commas.
 fn policy_notes(leaf: &AuditLeaf, prefix: &str) -> String {
-    leaf.policies.iter().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>().join(", ")
+    leaf.policies
+        .iter()
+        .filter_map(|line| line.strip_prefix(prefix))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn kind(leaf: &AuditLeaf) -> Option<Kind> {
@@ -214,7 +218,12 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
                 .map_or(name, |(_, path)| path),
         )
     };
-    let mut resource_list = resources.iter().take(LISTED_PATHS_MAX).map(|resource| name(resource)).collect::<Vec<_>>().join(", ");
+    let mut resource_list = resources
+        .iter()
+        .take(LISTED_PATHS_MAX)
+        .map(|resource| name(resource))
+        .collect::<Vec<_>>()
+        .join(", ");
     if resources.len() > LISTED_PATHS_MAX {
         resource_list += &format!(" and {} more", resources.len() - LISTED_PATHS_MAX);
     }

@@ -88,7 +88,8 @@ impl Follower {
                 .spawn(async move { (node, read(&client, node, next, backlog).await) });
         }
         let (mut turn, mut wait_limit, mut failure) = (Turn::default(), None, None);
-        while let Ok(Some(joined)) = timeout(wait_limit.unwrap_or(Duration::MAX), self.pending_reads.join_next()).await {
+        while let Ok(Some(joined)) = timeout(wait_limit.unwrap_or(Duration::MAX), self.pending_reads.join_next()).await
+        {
             let (node, read) = joined.map_err(|aborted| Error::new(Code::Internal, aborted.to_string()))?;
             self.busy_nodes.remove(&node);
             match read {

@@ -175,7 +175,12 @@ async fn first_since(client: &Client, node: u16, end: u64, since_ms: u64, archiv
             Err(_) => None,
         };
         let earlier = match leaf {
-            Some(leaf) => decode(node, middle, leaf)?.log_time_ms.saturating_add(CLOCK_SKEW_MAX_MS) < since_ms,
+            Some(leaf) => {
+                decode(node, middle, leaf)?
+                    .log_time_ms
+                    .saturating_add(CLOCK_SKEW_MAX_MS)
+                    < since_ms
+            }
             None => true,
         };
         match earlier {

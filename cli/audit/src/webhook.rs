@@ -155,7 +155,9 @@ impl Webhook {
                 Some(status) => Err(Undelivered::from_status(host, status, None)),
                 None => Ok(()),
             },
-            Err(symbolon_http::Failed::Url(_)) => Err(local_error("the webhook's address cannot be used".to_owned()).into()),
+            Err(symbolon_http::Failed::Url(_)) => {
+                Err(local_error("the webhook's address cannot be used".to_owned()).into())
+            }
             // The error's own text would reveal the URL after a redirect.
             Err(symbolon_http::Failed::Status {
                 status, retry_after, ..

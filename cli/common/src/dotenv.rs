@@ -14,7 +14,7 @@ pub struct Variable {
     /// The variable's value, without its quotes.
     pub value: Zeroizing<String>,
     /// Whether the value contains an unquoted `#`, after which some libraries ignore the rest.
-    pub has_sign: bool,
+    pub has_unquoted_hash: bool,
     /// The first variable that the value refers to with `${NAME}` and that is not set.
     pub unset: Option<String>,
     /// The byte range of the value in the file's text, including its quotes.
@@ -27,7 +27,7 @@ impl Variable {
         Self {
             name: name.to_owned(),
             value: Zeroizing::new(value.to_owned()),
-            has_sign: false,
+            has_unquoted_hash: false,
             unset: None,
             at: 0..0,
         }
@@ -46,7 +46,7 @@ type ProxyLines<'a> = Vec<(usize, &'a str)>;
 
 /// Reads a file. Errors name the line, but never quote it.
 pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
-    let (variables, proxied) = parse_beside(text, Vec::new())?;
+    let (variables, proxied) = parse_with_preset(text, Vec::new())?;
     match proxied.first() {
         Some((line, _)) => Err(usage(format!("line {line} is no NAME=value"))),
         None => Ok(variables),
@@ -55,7 +55,7 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
 
 /// Parses the file of a project, which may have lines `proxy API=PATH`. The variables in `set` keep their values, and
 /// are omitted from the result.
-pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
+pub fn parse_with_preset(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
     let (preset_count, mut variables, mut proxied) = (set.len(), set, Vec::new());
     let (mut rest, mut line) = (text, 1);
     while let Some(first) = rest.split_inclusive('\n').next() {
@@ -71,7 +71,9 @@ pub fn parse_beside(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, Pr
             }
             None => variable(rest, &variables).map_err(|problem| usage(format!("line {line} {problem}")))?,
         };
-        if let Some(entry) = parsed.filter(|entry| variables.iter().take(preset_count).all(|set| set.name != entry.name)) {
+        if let Some(entry) =
+            parsed.filter(|entry| variables.iter().take(preset_count).all(|set| set.name != entry.name))
+        {
             let from = text.len() - rest.len();
             variables.push(Variable {
                 unset: first_unset(entry.written(rest), &variables),
@@ -121,13 +123,13 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
     if name.is_empty() || !name.chars().all(valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
         return Err("has no valid name: letters, digits and _");
     }
-    let build = |value: Zeroizing<String>, has_sign, at, end| {
+    let build = |value: Zeroizing<String>, has_unquoted_hash, at, end| {
         let name = name.to_owned();
         Ok((
             Some(Variable {
                 name,
                 value,
-                has_sign,
+                has_unquoted_hash,
                 unset: None,
                 at,
             }),
@@ -298,14 +300,22 @@ mod tests {
     #[test]
     fn values_are_put_together_as_libraries_do_it() {
         let text = "A=`it's \"$5\"`\nB=${A:-x}\nC=${NOPE:-else}\nD=${NOPE}\nE=\"${NOPE:-éé}, yes\"";
-        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
+        let values: Vec<String> = parse(text)
+            .unwrap()
+            .iter()
+            .map(|variable| variable.value.to_string())
+            .collect();
         assert_eq!(values, ["it's \"$5\"", "it's \"$5\"", "else", "${NOPE}", "éé, yes"]);
     }
 
     #[test]
     fn a_reference_that_is_not_read_stays_whole() {
         let text = "A=x\nB=${A:-${C}}\nC=\"${A:-x\"\nD=\"}${A:-${B}}\"\n";
-        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
+        let values: Vec<String> = parse(text)
+            .unwrap()
+            .iter()
+            .map(|variable| variable.value.to_string())
+            .collect();
         assert_eq!(values, ["x", "${A:-${C}}", "${A:-x", "}${A:-${B}}"]);
     }
 
@@ -334,7 +344,11 @@ mod tests {
     fn a_reference_stands_for_the_value_above_it() {
         let text = "PASSWORD='s3\"c'\nURL=postgres://app:${PASSWORD}@db # ${PASSWORD}\nQUOTED=\"<${PASSWORD}> \\${PASSWORD} ${LATER}\"\n\
                     PLAIN='${PASSWORD}'\nLATER=$PASSWORD ${";
-        let values: Vec<String> = parse(text).unwrap().iter().map(|variable| variable.value.to_string()).collect();
+        let values: Vec<String> = parse(text)
+            .unwrap()
+            .iter()
+            .map(|variable| variable.value.to_string())
+            .collect();
         let expected = [
             "s3\"c",
             "postgres://app:s3\"c@db",

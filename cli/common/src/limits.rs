@@ -27,10 +27,10 @@ pub const RUN_VALUES_MAX: usize = 256;
 pub const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
 /// How far this machine's clock may differ from log time before `doctor` warns: log time advances once a second.
-pub const CLOCK_APART_WARN: Duration = Duration::from_secs(5);
+pub const CLOCK_SKEW_WARN: Duration = Duration::from_secs(5);
 
 /// The clock difference at which nodes stop releasing fragments (docs/contributing/design/log-time.md).
-pub const CLOCK_APART_FAIL: Duration = Duration::from_secs(60);
+pub const CLOCK_SKEW_FAIL: Duration = Duration::from_secs(60);
 
 /// The number of log entries that a node may lag behind before `status` warns.
 pub const LAG_WARN: u64 = 1_000;
@@ -39,7 +39,7 @@ pub const LAG_WARN: u64 = 1_000;
 pub const COLLECT_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How much earlier a saved command expires than nodes would allow: their log time may be behind this machine's clock.
-pub const EXPIRY_SPARE: Duration = Duration::from_secs(60);
+pub const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 
 /// The maximum size of a file of proofs or receipts. A leaf, two notes, proofs and boot statements take about 40 KiB
 /// each in hex.
@@ -55,7 +55,7 @@ pub const BATCH_FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const IMPORT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The number of secrets that `list --since` inspects concurrently.
-pub const LOOKED_AT_ONCE: usize = 32;
+pub const LIST_CONCURRENCY: usize = 32;
 
 /// The margin that is added to a TTL. Log time moves in steps of a second or two, and a value must not expire early.
 pub(crate) const LOG_TIME_STEP: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ pub const ARGUMENTS_BYTES_KEPT: usize = 2_000;
 /// The time limit for a newly added MCP server to list its tools. `npx` may have to download it first.
 pub const SERVER_LISTS_WITHIN: Duration = Duration::from_secs(180);
 /// The time limit for an MCP server to list its tools if its client has started it before.
-pub const SERVER_TRIED_WITHIN: Duration = Duration::from_secs(60);
+pub const SERVER_TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time that an MCP server gets to exit after its input is closed.
 pub const SERVER_ENDS_WITHIN: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ pub const CHECKED_WITHIN: Duration = Duration::from_secs(30);
 pub const DEMO_STEP_WITHIN: Duration = Duration::from_secs(30);
 
 /// The time that the remaining nodes get, after one is lost, to elect a leader and record their boots in the log.
-pub const WOKEN_WITHIN: Duration = Duration::from_secs(10);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which nodes are polled during a ceremony, to see whether the other operators have given their parts.
 pub const CEREMONY_PAUSE: Duration = Duration::from_secs(2);

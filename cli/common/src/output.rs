@@ -119,7 +119,7 @@ impl Output {
     }
 
     /// Writes a record like [`Self::streamed`], and returns false if the reader has closed the pipe.
-    pub fn streamed_to_somebody(&self, record: &Record, line: &str) -> Result<bool, Error> {
+    pub fn stream_until_closed(&self, record: &Record, line: &str) -> Result<bool, Error> {
         let text = match (&self.field, self.format) {
             (Some(field), _) => one_field(record, field)?,
             (None, Format::Table) => format!("{}\n", printable(line)),

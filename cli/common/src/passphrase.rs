@@ -62,7 +62,9 @@ pub fn choose() -> Result<SecretBytes, Error> {
             .ask("New passphrase (not shown): ")
             .map_err(|error| error.next("run this on a terminal"))?;
         if typed.chars().count() < PASSPHRASE_CHARS_MIN {
-            say(&format!("It needs {PASSPHRASE_CHARS_MIN} letters at least; take a few words."));
+            say(&format!(
+                "It needs {PASSPHRASE_CHARS_MIN} letters at least; take a few words."
+            ));
         } else if typed != hidden.ask("Again: ")? {
             say("They differ.");
         } else {

@@ -25,8 +25,9 @@ pub const PROXY: &str = "proxy:";
 
 /// Returns whether this is a file with references. Tools and people drop comments, so a reference counts like the mark.
 pub fn has_references(text: &str) -> bool {
-    let parsed = || crate::dotenv::parse_beside(text, Vec::new());
-    is_marked(text) || parsed().is_ok_and(|(variables, _)| variables.iter().any(|variable| target(variable, text).is_some()))
+    let parsed = || crate::dotenv::parse_with_preset(text, Vec::new());
+    is_marked(text)
+        || parsed().is_ok_and(|(variables, _)| variables.iter().any(|variable| target(variable, text).is_some()))
 }
 
 /// Returns whether the text contains the line [`MARK`].

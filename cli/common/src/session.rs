@@ -14,11 +14,11 @@ use crate::output::say;
 use crate::progress::while_waiting;
 use crate::settings::{Settings, Variables};
 
-pub use symbolon_settings::session::{endpoint, roster_file, went_back};
+pub use symbolon_settings::session::{endpoint, roster_file, roster_rollback};
 
 /// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
-pub fn outside_of_runs() -> Result<(), Error> {
-    session::outside_of_runs(&Variables::of_this_process())
+pub fn ensure_outside_run() -> Result<(), Error> {
+    session::ensure_outside_run(&Variables::of_this_process())
 }
 
 /// Returns the selected identity. Asks for its passphrase if it has one.
@@ -65,7 +65,7 @@ pub async fn roster(settings: &Settings) -> Result<Roster, Error> {
 }
 
 /// Returns the command that lists the folder of a secret, as advice when the secret is not found.
-pub fn list_beside(path: &Path) -> String {
+pub fn list_folder_hint(path: &Path) -> String {
     let (folder, _) = path.split();
     let command = format!("symbolon list {folder}");
     format!(

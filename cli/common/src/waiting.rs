@@ -53,7 +53,9 @@ impl Waiting {
                 Err(error) if error.code == Code::ApprovalMissing => {
                     (error, RETRY_INTERVAL.mul_f64(rand::random_range(0.7..1.0)))
                 }
-                Err(error) if !last_message.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {
+                Err(error)
+                    if !last_message.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) =>
+                {
                     (error, UNAVAILABLE_PAUSE)
                 }
                 result => return result,

@@ -239,7 +239,12 @@ async fn search(world: &DemoState) -> Result<String, Error> {
     combined.merge(environment);
     ensure(
         combined.count("the key") == 0,
-        combined.hits.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
+        combined
+            .hits
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join("; "),
     )?;
     Ok(format!(
         "in {} MB of memory, environment and files, the planted value was found {} times and the key never",
@@ -284,7 +289,10 @@ async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
         world.api.address().port().to_string(),
     );
     let direct = ["python3", "agent.py", "past", &host, &port];
-    let output = world.stage.run_checked(&world.words(&["--lock"], &direct), None).await?;
+    let output = world
+        .stage
+        .run_checked(&world.words(&["--lock"], &direct), None)
+        .await?;
     ensure(
         output.stdout.contains("no way to the API itself"),
         "the agent reached the API past the proxy",
@@ -303,7 +311,10 @@ async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
         "agent.py",
         "chat",
     ];
-    world.stage.run_checked(&world.words(&["--lock"], &ignoring), None).await?;
+    world
+        .stage
+        .run_checked(&world.words(&["--lock"], &ignoring), None)
+        .await?;
     ensure(world.requests_with_key() > before, "the client did not arrive")?;
     Ok("under --lock no address leads anywhere but to the proxy".to_owned())
 }

@@ -40,10 +40,16 @@ enum Step {
 const FIRST_STEP_TITLE: &str = "three nodes in three regions, three operators";
 const STEPS: &[(Step, &str)] = &[
     (Step::MakeKeys, "the operators make unseal keys, 2 of 3"),
-    (Step::OneOperator, "the power goes, and one operator alone opens nothing"),
+    (
+        Step::OneOperator,
+        "the power goes, and one operator alone opens nothing",
+    ),
     // Only builds with this feature can give a part to the wrong node.
     #[cfg(feature = "evidence")]
-    (Step::InterceptedPart, "a part that was caught at one node is given to another"),
+    (
+        Step::InterceptedPart,
+        "a part that was caught at one node is given to another",
+    ),
     (Step::TwoOperators, "two operators open every node"),
     (Step::ChangeOperators, "one operator is replaced, two join"),
     (Step::Rekey, "new keys, 3 of 5"),
@@ -145,7 +151,9 @@ impl DemoState {
 
     async fn put(&self, index: usize) -> Result<(), Error> {
         let (path, value) = SECRETS.get(index).copied().unwrap_or_default();
-        self.stage.run_checked(&["put", path, "-"], Some(value.as_bytes())).await?;
+        self.stage
+            .run_checked(&["put", path, "-"], Some(value.as_bytes()))
+            .await?;
         Ok(())
     }
 

@@ -196,13 +196,15 @@ fn is_expected(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &CanaryLocati
     if hit.needle == CANARY {
         return *path == planted.file || *path == planted.core;
     }
-    let own = |node| hit.needle == SECRET_NAME_LABEL || hit.needle == scalar_name(node) || hit.needle == mask_name(node);
+    let own =
+        |node| hit.needle == SECRET_NAME_LABEL || hit.needle == scalar_name(node) || hit.needle == mask_name(node);
     cores.iter().any(|(node, core)| core == path && own(*node))
 }
 
 fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLocations) -> Result<String, Error> {
     let cores = &world.evidence.cores;
-    let (expected, unexpected): (Vec<&Hit>, Vec<&Hit>) = report.hits.iter().partition(|hit| is_expected(hit, cores, planted));
+    let (expected, unexpected): (Vec<&Hit>, Vec<&Hit>) =
+        report.hits.iter().partition(|hit| is_expected(hit, cores, planted));
     let count = |hits: &[&Hit], name: &str| hits.iter().filter(|hit| hit.needle == name).count();
     for name in needles.names().iter().filter(|name| *name != CANARY) {
         let own = match count(&expected, name) {
@@ -231,7 +233,9 @@ fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLo
     }
     if !unexpected.is_empty() {
         let error = local(format!("{} hits where there must be none", unexpected.len()));
-        return Err(unexpected.iter().fold(error, |error, hit| error.because(hit.to_string())));
+        return Err(unexpected
+            .iter()
+            .fold(error, |error, hit| error.because(hit.to_string())));
     }
     ensure(planted_found, "the canary was not found, so the search proves nothing")?;
     for (node, core) in cores {

@@ -174,7 +174,10 @@ impl Scenario {
             total.longest = total.longest.max(stats.longest);
         }
         let waited = total.longest.as_secs_f64();
-        ensure(total.longest <= WAIT_MAX, format!("one read or write took {waited:.1} s"))?;
+        ensure(
+            total.longest <= WAIT_MAX,
+            format!("one read or write took {waited:.1} s"),
+        )?;
         Ok(format!(
             "{PROGRAMS} programs read and wrote {} times; none failed, the longest took {waited:.1} s, and their watches missed nothing",
             grouped(total.operations)

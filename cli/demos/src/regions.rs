@@ -101,7 +101,9 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
     write_context(&root.join("config.toml"), "demo", cluster.endpoint(), &identity)?;
     let policy = root.join("operators.cedar");
     std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-    stage.run_checked_quietly(&["policy", "apply", "operators.cedar"]).await?;
+    stage
+        .run_checked_quietly(&["policy", "apply", "operators.cedar"])
+        .await?;
     stage.run_checked(&["put", SECRET, "-"], Some(b"hunter2")).await?;
     stage.run_checked(&["status"], None).await?;
     let client = cluster.operator().await?;
@@ -127,8 +129,14 @@ fn network_latency(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Dura
         times.get(nth.checked_sub(1)?).copied()
     };
     let (client_region, leader_region) = (CLIENT_REGION, region(leader));
-    let read = nodes.iter().map(|node| 2 * one_way(client_region, region(*node))).collect();
-    let committed = nodes.iter().map(|node| 2 * one_way(leader_region, region(*node))).collect();
+    let read = nodes
+        .iter()
+        .map(|node| 2 * one_way(client_region, region(*node)))
+        .collect();
+    let committed = nodes
+        .iter()
+        .map(|node| 2 * one_way(leader_region, region(*node)))
+        .collect();
     // The leader notifies the nodes that the write is committed, and the client waits until t of them confirm it.
     let confirmed = nodes
         .iter()
@@ -151,7 +159,8 @@ async fn median_latency(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Res
         durations.push(since.elapsed());
     }
     durations.sort_unstable();
-    durations.get(SAMPLES / 2)
+    durations
+        .get(SAMPLES / 2)
         .copied()
         .ok_or_else(|| local("nothing was measured"))
 }

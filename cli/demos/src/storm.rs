@@ -41,7 +41,12 @@ pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
     let stop = Arc::new(AtomicBool::new(false));
     let down = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(ReadStats::default());
-    let reader = tokio::spawn(read_until_stopped(agent.clone(), stop.clone(), down.clone(), reads.clone()));
+    let reader = tokio::spawn(read_until_stopped(
+        agent.clone(),
+        stop.clone(),
+        down.clone(),
+        reads.clone(),
+    ));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         writers.spawn(write_until_stopped(operator.clone(), writer, stop.clone()));

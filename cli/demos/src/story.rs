@@ -260,7 +260,9 @@ async fn audit(world: &World) -> Result<String, Error> {
     stage
         .run_checked(&["audit", "export", "--node", "1", "--to", "audit-1"], None)
         .await?;
-    stage.run_checked(&["audit", "verify", "--dir", "audit-1"], None).await?;
+    stage
+        .run_checked(&["audit", "verify", "--dir", "audit-1"], None)
+        .await?;
     let flipped = leaks::flip_one_bit(&world.user.join("audit-1"))?;
     stage.tell(&format!("One bit of {} is flipped:", flipped.display()))?;
     let arguments = ["audit", "verify", "--dir", "audit-1"];

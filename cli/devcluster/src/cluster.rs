@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use symbolon_client::{Client, Endpoint, Identity, Options};
 
 use crate::binaries::{Binaries, NotFound};
-use crate::command::Ran;
+use crate::command::StepOutput;
 use crate::config::region;
 use crate::create::{self, CreateError, Description, NodeDescription, Spec, TokenKind};
 use crate::dump::{self, DumpError};
@@ -22,7 +22,7 @@ use crate::leak::{Needles, Report, scan_process};
 use crate::limits::POLL;
 use crate::paths::Paths;
 use crate::process::{Process, ProcessError, last_lines, running_node_pid};
-use crate::relay::{OneWay, Relays, RelayedNode};
+use crate::relay::{OneWay, RelayedNode, Relays};
 use crate::token::SOFTHSM_VARIABLE;
 
 /// The reason why a directory cannot be opened as a cluster.
@@ -49,7 +49,7 @@ pub enum OpenError {
     },
     /// One of the cluster's nodes is still running.
     #[error("node {node} of this cluster runs already, as process {pid}")]
-    LeftBehind {
+    NodeStillRunning {
         /// The node.
         node: u16,
         /// The id of the node's process.
@@ -135,7 +135,7 @@ pub struct Cluster {
     binaries: Binaries,
     description: Description,
     processes: BTreeMap<u16, Process>,
-    ceremony: Vec<Ran>,
+    ceremony: Vec<StepOutput>,
 }
 
 impl Cluster {
@@ -172,7 +172,7 @@ impl Cluster {
         };
         for node in &description.nodes {
             if let Some(pid) = running_node_pid(&paths.pid(node.index)) {
-                return Err(OpenError::LeftBehind { node: node.index, pid });
+                return Err(OpenError::NodeStillRunning { node: node.index, pid });
             }
         }
         Ok(Self {
@@ -213,7 +213,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError`].
-    pub fn rehouse(&mut self, node: u16) -> Result<(), ClusterError> {
+    pub fn move_to_new_port(&mut self, node: u16) -> Result<(), ClusterError> {
         let path = self.paths.config(node);
         let file = |source| ClusterError::File {
             path: path.clone(),
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     /// Returns the commands that created the cluster. The list is empty after [`Cluster::open`].
-    pub fn ceremony(&self) -> &[Ran] {
+    pub fn ceremony(&self) -> &[StepOutput] {
         &self.ceremony
     }
 
@@ -426,7 +426,7 @@ impl Cluster {
     /// Sends SIGTERM to a node and waits until it has exited.
     ///
     /// # Errors
-    /// [`ProcessError::Stubborn`] if it had to be killed.
+    /// [`ProcessError::StopTimedOut`] if it had to be killed.
     pub async fn stop(&mut self, node: u16) -> Result<ExitStatus, ClusterError> {
         Ok(self.take(node)?.stop().await?)
     }

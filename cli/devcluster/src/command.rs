@@ -40,7 +40,7 @@ pub enum CommandError {
 
 /// The command line and the output of a step that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ran {
+pub struct StepOutput {
     /// The command line as a person would type it.
     pub shown: String,
     /// The program's standard output.
@@ -92,7 +92,7 @@ impl<'a> Step<'a> {
             + &hidden.collect::<String>()
     }
 
-    pub(crate) async fn run(self) -> Result<Ran, CommandError> {
+    pub(crate) async fn run(self) -> Result<StepOutput, CommandError> {
         let shown = self.shown();
         let mut command = Command::new(self.program);
         command
@@ -123,7 +123,7 @@ impl<'a> Step<'a> {
                 stderr,
             });
         }
-        Ok(Ran {
+        Ok(StepOutput {
             shown,
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         })

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::binaries::{Binaries, NotFound};
-use crate::command::{CommandError, Ran, Step};
+use crate::command::{CommandError, Step, StepOutput};
 use crate::config::{NodeConfig, Ports};
 use crate::paths::Paths;
 use crate::token::{self, SOFTHSM_VARIABLE, TokenError};
@@ -125,7 +125,7 @@ pub(crate) async fn create(
     paths: &Paths,
     spec: Spec,
     binaries: &Binaries,
-) -> Result<(Description, Vec<Ran>), CreateError> {
+) -> Result<(Description, Vec<StepOutput>), CreateError> {
     if paths.description().exists() {
         return Err(CreateError::Exists(paths.root().to_path_buf()));
     }
@@ -210,7 +210,7 @@ async fn genesis(
     spec: Spec,
     nodes: &[NodeDescription],
     operators: &[String],
-) -> Result<Vec<Ran>, CommandError> {
+) -> Result<Vec<StepOutput>, CommandError> {
     let mut steps = Vec::new();
     let genesis = paths.genesis();
     let publics: Vec<PathBuf> = operators

@@ -24,7 +24,7 @@ impl From<CreateError> for Error {
 impl From<OpenError> for Error {
     fn from(error: OpenError) -> Self {
         match &error {
-            OpenError::LeftBehind { pid, .. } => from_lines(&error.to_string()).next(format!(
+            OpenError::NodeStillRunning { pid, .. } => from_lines(&error.to_string()).next(format!(
                 "use the `symbolon dev` that runs it, or stop it there; if there is none: kill {pid}"
             )),
             _ => from_lines(&error.to_string()),

@@ -32,7 +32,7 @@ mod token;
 pub use agent::{AgentError, AgentSpec};
 pub use binaries::{Binaries, FOLDER_VARIABLE, NotFound};
 pub use cluster::{Cluster, ClusterError, OpenError};
-pub use command::{CommandError, Ran};
+pub use command::{CommandError, StepOutput};
 pub use create::{CreateError, Spec, TokenKind};
 pub use paths::Paths;
 pub use process::{ProcessError, signal_process};

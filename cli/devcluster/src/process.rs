@@ -66,7 +66,7 @@ pub enum ProcessError {
     },
     /// The process did not exit in time after SIGTERM, and had to be killed.
     #[error("node {node} did not stop within {} s of SIGTERM and was killed", STOP_WITHIN.as_secs())]
-    Stubborn {
+    StopTimedOut {
         /// The node.
         node: u16,
     },
@@ -176,7 +176,7 @@ impl Process {
             tokio::time::sleep(POLL).await;
         }
         // Dropping kills it.
-        Err(ProcessError::Stubborn { node: self.node })
+        Err(ProcessError::StopTimedOut { node: self.node })
     }
 
     /// Sends SIGKILL and waits for the process to exit.

@@ -112,9 +112,9 @@ fn deliver_when_due(incoming: &mpsc::Receiver<Datagram>) {
             let _ = next.socket.send_to(&next.bytes, next.to);
             queue.pop();
         }
-        let wait = queue
-            .peek()
-            .map_or(STOP_CHECK_INTERVAL, |Reverse(next)| next.due.saturating_duration_since(now));
+        let wait = queue.peek().map_or(STOP_CHECK_INTERVAL, |Reverse(next)| {
+            next.due.saturating_duration_since(now)
+        });
         match incoming.recv_timeout(wait) {
             Ok(datagram) => {
                 number += 1;
@@ -146,16 +146,27 @@ impl Relay {
             let Ok((length, from)) = self.front.recv_from(&mut buffer) else {
                 continue;
             };
-            let delay = (self.one_way)(self.regions.get(&from).unwrap_or(&self.clients), &self.relayed_node.region);
+            let delay = (self.one_way)(
+                self.regions.get(&from).unwrap_or(&self.clients),
+                &self.relayed_node.region,
+            );
             let socket = match senders.get(&from) {
                 Some(socket) => Arc::clone(socket),
                 None => {
-                    let Ok(socket) = self.open_return_path(from, delay) else { continue };
+                    let Ok(socket) = self.open_return_path(from, delay) else {
+                        continue;
+                    };
                     senders.insert(from, Arc::clone(&socket));
                     socket
                 }
             };
-            send(&self.queue, delay, &socket, self.relayed_node.listens_at, buffer.get(..length));
+            send(
+                &self.queue,
+                delay,
+                &socket,
+                self.relayed_node.listens_at,
+                buffer.get(..length),
+            );
         }
     }
 
@@ -177,7 +188,13 @@ impl Relay {
     }
 }
 
-fn send(queue: &mpsc::Sender<Datagram>, delay: Duration, socket: &Arc<UdpSocket>, to: SocketAddr, bytes: Option<&[u8]>) {
+fn send(
+    queue: &mpsc::Sender<Datagram>,
+    delay: Duration,
+    socket: &Arc<UdpSocket>,
+    to: SocketAddr,
+    bytes: Option<&[u8]>,
+) {
     // The receiver lives until the last relay has ended.
     let _ = queue.send(Datagram {
         due: Instant::now() + delay,

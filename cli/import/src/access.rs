@@ -35,7 +35,8 @@ impl Access {
         .await?;
         let tenant = &new.roster().first_tenant;
         let missing = old_principals.into_iter().filter(|principal| {
-            let is_operator_or_node = [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&principal.kind);
+            let is_operator_or_node =
+                [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&principal.kind);
             !is_operator_or_node && !known.iter().any(|known| known.id == principal.id)
         });
         let missing = missing.filter(|principal| {

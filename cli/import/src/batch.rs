@@ -54,7 +54,7 @@ type PendingWrite = (String, Zeroizing<Vec<u8>>, PutOptions);
 /// Writes all values of the file. The whole file is checked before the first write; later failures are reported
 /// together with what was written.
 pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: &Settings) -> Result<u8, Error> {
-    let text = text::decode(read(from)?.expose()).ok_or_else(|| text::no_text(from))?;
+    let text = text::decode(read(from)?.expose()).ok_or_else(|| text::not_text_error(from))?;
     let items = match (text.trim_start().starts_with(['{', '[']), folder) {
         (true, None) => parse(text.as_bytes())?,
         (_, Some(folder)) => {

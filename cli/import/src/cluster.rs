@@ -31,7 +31,10 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
             }
         };
         let metadata = while_waiting("reading", client.metadata(path.as_str())).await?;
-        let version = metadata.versions.iter().find(|version| version.version == secret.version);
+        let version = metadata
+            .versions
+            .iter()
+            .find(|version| version.version == secret.version);
         let target = match to.map(|to| to.trim_end_matches('/')) {
             Some(to) => {
                 let relative = path.as_str().strip_prefix(folder).unwrap_or(path.as_str());
@@ -62,7 +65,10 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
 /// Returns the change that gives a new secret the same metadata and settings.
 fn metadata_change(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();
-    let entries = metadata.custom.iter().map(|entry| (entry.key.clone(), entry.text.clone()));
+    let entries = metadata
+        .custom
+        .iter()
+        .map(|entry| (entry.key.clone(), entry.text.clone()));
     MetadataChange {
         set: entries.collect(),
         replace: true,

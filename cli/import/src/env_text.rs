@@ -24,7 +24,9 @@ impl EnvText {
     pub(super) fn read(input_path: &Path) -> Result<Self, Error> {
         let next = "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
         let (path, file_name) = (
-            input_path.canonicalize().map_err(|error| file(input_path, &error).next(next))?,
+            input_path
+                .canonicalize()
+                .map_err(|error| file(input_path, &error).next(next))?,
             input_path.display(),
         );
         if !path.is_file() {
@@ -34,9 +36,9 @@ impl EnvText {
         let bytes = read_limited(reader, &file_name.to_string(), CONFIG_BYTES_MAX as usize)?;
         let text = text::decode(bytes.expose())
             .filter(|text| !text.contains('\0'))
-            .ok_or_else(|| text::no_text(input_path))?;
+            .ok_or_else(|| text::not_text_error(input_path))?;
         text::check_line_ends(&text, input_path)?;
-        let (variables, _) = dotenv::parse_beside(&text, Vec::new())
+        let (variables, _) = dotenv::parse_with_preset(&text, Vec::new())
             .map_err(|error| usage(format!("{file_name}: {}", error.message)).next(next))?;
         Ok(Self {
             path,
@@ -136,7 +138,7 @@ impl EnvText {
                 "write the value as it is meant, without quotes",
             ),
             "'" | "`" => return Ok(()),
-            "" if variable.has_sign => (
+            "" if variable.has_unquoted_hash => (
                 "a # without quotes",
                 "put the value in single quotes, or a space before a comment",
             ),

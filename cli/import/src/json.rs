@@ -107,7 +107,9 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     });
     Ok(Object {
         fields: fields.collect(),
-        metadata: custom.map(|(name, value)| (name, value_text(value).to_string())).collect(),
+        metadata: custom
+            .map(|(name, value)| (name, value_text(value).to_string()))
+            .collect(),
         expires,
     })
 }

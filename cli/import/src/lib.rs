@@ -112,7 +112,11 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         return Ok(DONE);
     }
     if !import.yes {
-        let access = if access_changes == 0 { "" } else { ", and policies and agents" };
+        let access = if access_changes == 0 {
+            ""
+        } else {
+            ", and policies and agents"
+        };
         let secrets = counted(writes, "secret", "secrets");
         agree::to(&format!("Write {secrets}{access}?"))?;
     }

@@ -81,7 +81,11 @@ impl Project {
     /// Returns each order in which the project loads `file` with others, the usual one first.
     pub(super) fn orders(&self, file: &str) -> Vec<LoadOrder> {
         let mut candidates = self.framework_orders();
-        candidates.extend(self.sources.iter().flat_map(|(path, text)| orders_in_source(path, text)));
+        candidates.extend(
+            self.sources
+                .iter()
+                .flat_map(|(path, text)| orders_in_source(path, text)),
+        );
         if candidates.is_empty() {
             candidates = orders_for_modes("most loaders; check yours", &self.modes(), |mode| {
                 [".local".to_owned(), format!(".{mode}")]

@@ -15,7 +15,7 @@ use symbolon_cli_common::settings::{Settings, dev_folder};
 use symbolon_cli_common::{agree, names};
 use symbolon_client::{Client, MetadataChange};
 use symbolon_proxy::forms::named::holds_key;
-use symbolon_proxy::forms::{Forms, KeyMatch, Place, is_everyday};
+use symbolon_proxy::forms::{Forms, KeyMatch, Place, is_ordinary_text};
 use symbolon_run::bindings;
 use symbolon_run::bindings::Binding;
 use symbolon_scan as scan;
@@ -54,7 +54,10 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         shell_word(&printable(&env_path.to_string_lossy())),
     );
     let has_paths = bindings::of_file(env_path).is_ok_and(|named| named.text.is_none())
-        && file.variables.iter().all(|variable| is_everyday(variable.value.as_bytes()));
+        && file
+            .variables
+            .iter()
+            .all(|variable| is_ordinary_text(variable.value.as_bytes()));
     let keys = if has_paths {
         Vec::new()
     } else {
@@ -125,11 +128,17 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             "warning: the commands below leave out {other}; if a program loads it, add --env-file {other}, or its values will not apply"
         )));
     }
-    for warning in project.warnings(&name, &Vec::from_iter(pairs().map(|(variable, _)| variable.name.as_str()))) {
+    for warning in project.warnings(
+        &name,
+        &Vec::from_iter(pairs().map(|(variable, _)| variable.name.as_str())),
+    ) {
         say(&format!("warning: {}", printable(&warning)));
     }
     if !import.yes {
-        agree::to(&format!("Move {} out of {file_name}?", counted(keys.len(), "key", "keys")))?;
+        agree::to(&format!(
+            "Move {} out of {file_name}?",
+            counted(keys.len(), "key", "keys")
+        ))?;
     }
     write(&client, &items, &changes).await?;
 
@@ -148,7 +157,10 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             } else {
                 format!(", then symbolon put {path}")
             };
-            next.push(format!("{} counts as leaked, because {reason}; {renewal}{then}", variable.name));
+            next.push(format!(
+                "{} counts as leaked, because {reason}; {renewal}{then}",
+                variable.name
+            ));
         }
     }
     let header = if is_marked(&file.text) {
@@ -158,7 +170,9 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     };
     let text = file.with(
         &header,
-        &Vec::from_iter(pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path))))),
+        &Vec::from_iter(
+            pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path)))),
+        ),
     );
     bindings::of_text(&text, env_path)?;
     check_same_variables(&file.text, &text, stored)?;
@@ -206,7 +220,10 @@ fn keys<'a>(
         .iter()
         .filter(|variable| !variable.written(&file.text).1.starts_with(PREFIX))
     {
-        if ENCRYPTED_PREFIXES.iter().any(|prefix| variable.value.starts_with(prefix)) {
+        if ENCRYPTED_PREFIXES
+            .iter()
+            .any(|prefix| variable.value.starts_with(prefix))
+        {
             return Err(usage(format!(
                 "{} is encrypted by another tool; nothing was changed",
                 variable.name
@@ -214,7 +231,10 @@ fn keys<'a>(
             .because("behind symbolon run, the program would get the encrypted text")
             .next("decrypt the file first (dotenvx decrypt, sops decrypt --in-place)"));
         }
-        if OTHER_STORE_PREFIXES.iter().any(|prefix| variable.value.starts_with(prefix)) {
+        if OTHER_STORE_PREFIXES
+            .iter()
+            .any(|prefix| variable.value.starts_with(prefix))
+        {
             say(&format!(
                 "note: {} refers to another store, and stays; start that store's tool within symbolon run",
                 variable.name
@@ -252,11 +272,11 @@ fn keys<'a>(
 
 /// Returns, for each key, the reason why others could have seen it, if there is one.
 fn exposure(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
-    if history::ever_had(&file.path) {
+    if history::was_ever_committed(&file.path) {
         return vec![Some("git has had its file"); keys.len()];
     }
     let mut reasons = vec![scan::others_can_read(&file.path).then_some("all users could read its file"); keys.len()];
-    if let Some(folder) = file.path.parent().filter(|folder| history::is_within_one(folder)) {
+    if let Some(folder) = file.path.parent().filter(|folder| history::is_in_repository(folder)) {
         say("looking for these keys in the history of git");
         let read = history::read(folder, history::COMMITS, |added| {
             let added = String::from_utf8_lossy(&added.text);
@@ -292,12 +312,18 @@ async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), E
 
 /// Fails unless the text with values and the text with references to these secrets give a program the same variables.
 fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
-    let by_name = |variables: &[Variable]| BTreeMap::from_iter(variables.iter().map(|variable| (variable.name.clone(), variable.value.clone())));
+    let by_name = |variables: &[Variable]| {
+        BTreeMap::from_iter(
+            variables
+                .iter()
+                .map(|variable| (variable.name.clone(), variable.value.clone())),
+        )
+    };
     let (expected, mut actual) = (
-        by_name(&dotenv::parse_beside(with_values, Vec::new())?.0),
+        by_name(&dotenv::parse_with_preset(with_values, Vec::new())?.0),
         by_name(&secrets),
     );
-    actual.extend(by_name(&dotenv::parse_beside(with_references, secrets)?.0));
+    actual.extend(by_name(&dotenv::parse_with_preset(with_references, secrets)?.0));
     match expected
         .keys()
         .chain(actual.keys())
@@ -342,7 +368,10 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
         .filter_map(|variable| {
             Some((
                 variable,
-                file.quoted(variable, &secrets.iter().find(|secret| secret.name == variable.name)?.value),
+                file.quoted(
+                    variable,
+                    &secrets.iter().find(|secret| secret.name == variable.name)?.value,
+                ),
             ))
         })
         .collect();

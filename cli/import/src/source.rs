@@ -25,7 +25,7 @@ pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<Item>, Error> {
     if source.is_dir() {
         return read_directory(source, &folder);
     }
-    let text = text::decode(batch::read(source)?.expose()).ok_or_else(|| text::no_text(source))?;
+    let text = text::decode(batch::read(source)?.expose()).ok_or_else(|| text::not_text_error(source))?;
     of_text(&text, &folder, NameCase::Preserved)
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<I
                 say(&format!(
                     "warning: {name} appears several times, and the last one counts"
                 ));
-            } else if variable.has_sign {
+            } else if variable.has_unquoted_hash {
                 say(&format!(
                     "warning: {name} holds a # without quotes. All of it is taken; for some libraries, the value ends before it"
                 ));
@@ -169,7 +169,12 @@ mod tests {
     #[test]
     fn a_file_s_variables_keep_their_letters() {
         let folder = Path::parse("prod/shop").unwrap();
-        let items = of_text("STRIPE_KEY=sk\nhttp_proxy=p\nHTTP_PROXY=q\n", &folder, NameCase::Preserved).unwrap();
+        let items = of_text(
+            "STRIPE_KEY=sk\nhttp_proxy=p\nHTTP_PROXY=q\n",
+            &folder,
+            NameCase::Preserved,
+        )
+        .unwrap();
         let expected = [
             ("prod/shop/stripe_key", "sk"),
             ("prod/shop/http_proxy-", "p"),

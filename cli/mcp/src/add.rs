@@ -93,7 +93,8 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
 fn absolute_if_path(word: &str) -> String {
     let path = Path::new(word);
     // Other arguments are programs, packages and plain values, even if this directory has an entry of that name.
-    let looks_like_path = word.starts_with('.') || (path.is_file() && (word.contains('/') || path.extension().is_some()));
+    let looks_like_path =
+        word.starts_with('.') || (path.is_file() && (word.contains('/') || path.extension().is_some()));
     match std::path::absolute(path) {
         Ok(absolute) if looks_like_path && path.is_relative() && path.exists() => absolute.display().to_string(),
         _ => word.to_owned(),

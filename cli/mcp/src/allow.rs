@@ -11,7 +11,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
 use super::pins::Pins;
-use super::rules::{Patterns, matches_pattern, is_sql, limit};
+use super::rules::{Patterns, is_sql, limit, matches_pattern};
 use super::seen;
 use super::servers;
 
@@ -72,7 +72,9 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
         for Argument(argument, text) in &allow.arguments {
             patterns.entry(argument.clone()).or_default().push(text.clone());
         }
-        let patterns = patterns.into_iter().map(|(argument, texts)| (argument, Patterns(texts)));
+        let patterns = patterns
+            .into_iter()
+            .map(|(argument, texts)| (argument, Patterns(texts)));
         if allow.arguments.iter().any(|Argument(name, text)| is_sql(name, text)) {
             say(
                 "warning: no rule on its text keeps a statement from writing: functions can, and WITH … DELETE. Give the server a login \
@@ -102,7 +104,10 @@ fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     let (server, tool) = (&allow.server, &allow.tool);
     let hint = format!("symbolon mcp list {server}");
     let all_tools = tools.seen.iter().chain(&tools.waiting);
-    let matching: Vec<&Value> = all_tools.filter(|(name, _)| matches_pattern(tool, name)).map(|(_, tool)| tool).collect();
+    let matching: Vec<&Value> = all_tools
+        .filter(|(name, _)| matches_pattern(tool, name))
+        .map(|(_, tool)| tool)
+        .collect();
     if matching.is_empty() {
         return Err(Error::new(Code::NotFound, format!("{server} has no tool '{tool}'")).next(hint));
     }
@@ -145,7 +150,8 @@ pub(super) fn check(check: &Check, settings: &Settings) -> Result<(), Error> {
         .map_or(Ok(()), |rules| rules.check(&check.tool, &arguments.collect()));
     let pins = Pins::of(settings.user_file.clone(), &check.server, server.review)?;
     let decision = decision.and_then(|()| pins.check(&check.tool));
-    decision.map_err(|reason| Error::new(Code::Denied, format!("refused: {reason}")).next("symbolon mcp allow --help"))?;
+    decision
+        .map_err(|reason| Error::new(Code::Denied, format!("refused: {reason}")).next("symbolon mcp allow --help"))?;
     say("allowed");
     Ok(())
 }

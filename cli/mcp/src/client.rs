@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::settings::{Readers, Settings, home, replace_file};
-use symbolon_scan::known_places::{IN_HOMES, IN_PROJECTS};
+use symbolon_scan::known_places::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
 use super::json::Json;
 use super::toml::Toml;
@@ -28,8 +28,12 @@ pub(super) fn variables_of(server: &str) -> Vec<(String, String)> {
 pub(super) fn files() -> Result<Vec<PathBuf>, Error> {
     let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
     let home = home();
-    let in_home = home.iter().flat_map(|home| IN_HOMES.map(|name| home.join(name)));
-    let mut paths: Vec<PathBuf> = in_home.chain(IN_PROJECTS.map(|name| current_dir.join(name))).collect();
+    let in_home = home
+        .iter()
+        .flat_map(|home| MCP_CONFIGS_IN_HOME.map(|name| home.join(name)));
+    let mut paths: Vec<PathBuf> = in_home
+        .chain(MCP_CONFIGS_IN_PROJECT.map(|name| current_dir.join(name)))
+        .collect();
     let mut seen = BTreeSet::new();
     paths.retain(|path| path.is_file() && seen.insert(path.clone()));
     Ok(paths)
@@ -162,8 +166,8 @@ pub(super) fn is_shared(path: &Path) -> bool {
     let Ok(path) = std::path::absolute(path) else {
         return false;
     };
-    let is_own = home().is_some_and(|home| IN_HOMES.iter().any(|name| home.join(name) == path));
-    !is_own && IN_PROJECTS.iter().any(|name| path.ends_with(name))
+    let is_own = home().is_some_and(|home| MCP_CONFIGS_IN_HOME.iter().any(|name| home.join(name) == path));
+    !is_own && MCP_CONFIGS_IN_PROJECT.iter().any(|name| path.ends_with(name))
 }
 
 /// Returns the command with which the client that owns this file starts a server through symbolon. A project's file

@@ -81,7 +81,10 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
     let names: Vec<String> = match connect.servers.as_slice() {
         // Include servers that are no longer in `mcp.toml`.
         [] if connect.remove => {
-            let managed = document.entries().into_iter().filter(|entry| is_serve_command(&entry.command));
+            let managed = document
+                .entries()
+                .into_iter()
+                .filter(|entry| is_serve_command(&entry.command));
             managed.filter_map(|mut entry| entry.command.pop()).collect()
         }
         [] => servers::all(&settings.user_file)?.into_keys().collect(),
@@ -99,7 +102,9 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
             _ => name.clone(),
         };
         let existing = document.command(key, entry);
-        let is_managed = existing.as_ref().is_some_and(|existing| is_serve_command(existing) && existing.last() == Some(name));
+        let is_managed = existing
+            .as_ref()
+            .is_some_and(|existing| is_serve_command(existing) && existing.last() == Some(name));
         if connect.remove {
             if is_managed {
                 document.remove(key, entry);
@@ -124,9 +129,10 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
             None => {
                 // Copy the variables that another client already sets, except for keys and for references that only
                 // that client understands.
-                let (skipped, copied): (Vec<_>, Vec<_>) = variables_of(name).into_iter().partition(|(variable, value)| {
-                    is_reference(value) || delivery(variable, value, &settings.apis).is_some()
-                });
+                let (skipped, copied): (Vec<_>, Vec<_>) =
+                    variables_of(name).into_iter().partition(|(variable, value)| {
+                        is_reference(value) || delivery(variable, value, &settings.apis).is_some()
+                    });
                 for (variable, _) in skipped {
                     say(&format!(
                         "warning: {name} may also need {variable}, which stays with the other client: set it here, too"

@@ -111,7 +111,11 @@ pub(super) async fn rename_on_conflict(
 
 /// Returns whether different values are stored at the target paths of these keys, or at the paths that `server` already
 /// uses.
-async fn has_conflicting_values(client: &Client, imported: &ServerToImport, server: Option<&Server>) -> Result<bool, Error> {
+async fn has_conflicting_values(
+    client: &Client,
+    imported: &ServerToImport,
+    server: Option<&Server>,
+) -> Result<bool, Error> {
     let items: Vec<Item> = imported
         .keys
         .iter()
@@ -132,7 +136,10 @@ pub(super) async fn choose_free_folders(
     servers: &mut [ServerToImport],
     known: &BTreeMap<String, Server>,
 ) -> Result<(), Error> {
-    for imported in servers.iter_mut().filter(|imported| !known.contains_key(&imported.name)) {
+    for imported in servers
+        .iter_mut()
+        .filter(|imported| !known.contains_key(&imported.name))
+    {
         for number in 1.. {
             imported.assign_paths(folder, number)?;
             if !has_conflicting_values(client, imported, None).await? {
@@ -208,10 +215,7 @@ pub(super) fn works_without_client(entry: &Entry, word: &str) -> bool {
 /// Returns whether the settings next to a key name a host other than those of its API, in variables such as
 /// `GITLAB_API_URL` or in options such as `--gh-host`.
 fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
-    let service = format!("{api}=x")
-        .parse()
-        .ok()
-        .and_then(|spec| apis.find(&spec).ok());
+    let service = format!("{api}=x").parse().ok().and_then(|spec| apis.find(&spec).ok());
     // The first part of a variable's name identifies the vendor. Some servers use one setting for several vendors.
     const VENDOR_ALIASES: [[&str; 2]; 3] = [["GITHUB", "GH"], ["GITLAB", "GL"], ["GEMINI", "GOOGLE"]];
     const GENERIC_PREFIXES: [&str; 7] = ["LLM", "AI", "MODEL", "API", "BASE", "CHAT", "EMBEDDING"];
@@ -220,7 +224,9 @@ fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
         let first = name.split('_').next().unwrap_or_default();
         first == vendor
             || GENERIC_PREFIXES.contains(&first)
-            || VENDOR_ALIASES.iter().any(|both| both.contains(&vendor) && both.contains(&first))
+            || VENDOR_ALIASES
+                .iter()
+                .any(|both| both.contains(&vendor) && both.contains(&first))
     };
     let is_other_host = |value: &str| {
         let (is_url, rest) = value.split_once("://").map_or((false, value), |(_, rest)| (true, rest));
@@ -241,8 +247,9 @@ fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
         let joined = value.split_once('=').filter(|(name, _)| name.starts_with('-'));
         joined.or_else(|| option.starts_with('-').then_some((option.as_str(), value.as_str())))
     });
-    variables.any(|(name, value)| applies_to_key(name) && (value.contains("://") || names_host(name)) && is_other_host(value))
-        || options.any(|(name, value)| names_host(name) && is_other_host(value))
+    variables.any(|(name, value)| {
+        applies_to_key(name) && (value.contains("://") || names_host(name)) && is_other_host(value)
+    }) || options.any(|(name, value)| names_host(name) && is_other_host(value))
 }
 
 impl ServerToImport {
@@ -391,7 +398,8 @@ impl ServerToImport {
     pub(super) fn server(&self, settings: &Settings) -> Result<Server, Error> {
         let mut registered = servers::all(&settings.user_file)?;
         let known = registered.remove(&self.name);
-        let uses_key = |key: &Key, server: &Server| server.run.iter().any(|word| word.ends_with(&format!("={}", key.path)));
+        let uses_key =
+            |key: &Key, server: &Server| server.run.iter().any(|word| word.ends_with(&format!("={}", key.path)));
         if let Some(known) = &known
             && known.context == settings.context
             && self.keys.iter().all(|key| uses_key(key, known))

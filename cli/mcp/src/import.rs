@@ -9,7 +9,7 @@ use futures::StreamExt;
 use symbolon_cli_common::agree;
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write as write_values};
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
-use symbolon_cli_common::limits::SERVER_TRIED_WITHIN;
+use symbolon_cli_common::limits::SERVER_TRIAL_TIMEOUT;
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_for_long, secret_path};
@@ -17,11 +17,11 @@ use symbolon_cli_common::settings::{MCP_SERVERS, Settings};
 use symbolon_wire::path::Path;
 
 use super::client::{self, Remote, write};
-use super::found::{Key, ServerToImport, choose_free_folders, works_without_client, rename_on_conflict, find_keys};
+use super::found::{Key, ServerToImport, choose_free_folders, find_keys, rename_on_conflict, works_without_client};
 use super::keys::{self, KeyDelivery};
 use super::package::Package;
 use super::servers::{self, Server};
-use super::trial::{self, TrialFailure, Tools, Trial};
+use super::trial::{self, Tools, Trial, TrialFailure};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -113,7 +113,10 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     }
     let mut added = servers.values();
     let has_unpinned = added.any(|server| Package::of(server).is_some_and(|package| package.version.is_none()));
-    let before = try_servers(&to_import, |server| trial::list_tools_directly(&server.entry, SERVER_TRIED_WITHIN)).await;
+    let before = try_servers(&to_import, |server| {
+        trial::list_tools_directly(&server.entry, SERVER_TRIAL_TIMEOUT)
+    })
+    .await;
     if before
         .values()
         .any(|result| result.as_ref().is_err_and(TrialFailure::is_stopped))
@@ -125,11 +128,16 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     let trial = Trial::of(&servers, trial::ReviewedToolsHandling::Untouched, settings)?;
     let after = try_servers(&to_import, |server| {
         let environment = (server.other_variables(), server.entry.folder.as_deref());
-        trial.tools(&server.name, environment, SERVER_TRIED_WITHIN, settings)
+        trial.tools(&server.name, environment, SERVER_TRIAL_TIMEOUT, settings)
     })
     .await;
     let broken = broken(&before, &after);
-    let has_placeholder = |server: &&ServerToImport| server.keys.iter().any(|key| matches!(key.delivery, KeyDelivery::Proxy(_)));
+    let has_placeholder = |server: &&ServerToImport| {
+        server
+            .keys
+            .iter()
+            .any(|key| matches!(key.delivery, KeyDelivery::Proxy(_)))
+    };
     for imported in to_import
         .iter()
         .filter(|imported| broken.contains(&imported.name))
@@ -234,7 +242,8 @@ where
     F: Future<Output = Result<Tools, TrialFailure>>,
 {
     // A server that several clients share is started only once.
-    let by_name: BTreeMap<&str, &ServerToImport> = servers.iter().map(|server| (server.name.as_str(), server)).collect();
+    let by_name: BTreeMap<&str, &ServerToImport> =
+        servers.iter().map(|server| (server.name.as_str(), server)).collect();
     let trials = by_name.into_iter().map(|(name, server)| {
         let started = start(server);
         async move { (name.to_owned(), started.await) }
@@ -301,12 +310,17 @@ fn find(
             variables.chain([entry.name])
         }));
         for remote in file.remote() {
-            let has_credentials = |(name, value): &(String, String)| keys::delivery(name, value, &settings.apis).is_some();
+            let has_credentials =
+                |(name, value): &(String, String)| keys::delivery(name, value, &settings.apis).is_some();
             if remote.fields.iter().any(has_credentials) || !keys::in_word("", &remote.url, &settings.apis).is_empty() {
                 warn_of_remote_credentials(&remote, path);
             }
         }
-        for entry in file.entries().iter().filter(|entry| client::is_serve_command(&entry.command)) {
+        for entry in file
+            .entries()
+            .iter()
+            .filter(|entry| client::is_serve_command(&entry.command))
+        {
             for (variable, _) in entry
                 .variables
                 .iter()
@@ -421,7 +435,11 @@ fn rewrite<'a>(
             return Err(local(message).next("run it again"));
         };
         let imported_variables: Vec<String> = found.keys.iter().map(|key| key.variable.clone()).collect();
-        document.replace(index, &client::command(path, &found.name, settings)?, &imported_variables);
+        document.replace(
+            index,
+            &client::command(path, &found.name, settings)?,
+            &imported_variables,
+        );
     }
     write(path, &document.text())
 }

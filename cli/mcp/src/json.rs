@@ -35,7 +35,11 @@ impl Json {
             .map(|table| child_objects(&table))
             .unwrap_or_default();
         let mut tables: Vec<CstObject> = Vec::new();
-        tables.extend(projects.iter().filter_map(|(_, project)| project.object_value("mcpServers")));
+        tables.extend(
+            projects
+                .iter()
+                .filter_map(|(_, project)| project.object_value("mcpServers")),
+        );
         tables.extend(root.object_value("mcpServers"));
         tables.extend(root.object_value("servers"));
         tables.extend(root.object_value("context_servers"));
@@ -98,7 +102,10 @@ impl Document for Json {
         };
         let Some(table) = variables.object_value() else { return };
         for property in table.properties() {
-            if property.decoded_name().is_some_and(|name| removed_variables.contains(&name)) {
+            if property
+                .decoded_name()
+                .is_some_and(|name| removed_variables.contains(&name))
+            {
                 property.remove();
             }
         }

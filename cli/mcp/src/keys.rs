@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use symbolon_proxy::apis::{Apis, KeyPlacement};
-use symbolon_proxy::forms::is_everyday;
-use symbolon_proxy::forms::named::{KEY_LETTERS, holds_key, is_key, is_named, pairs};
+use symbolon_proxy::forms::is_ordinary_text;
+use symbolon_proxy::forms::named::{KEY_CHARS_MIN, holds_key, is_key, is_named, pairs};
 
 /// How a server gets a key after it has been removed from a client's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,11 +103,11 @@ pub(super) fn in_word(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgum
 /// Returns whether an argument is just a long random string, and not the name of a package or an image.
 fn is_bare_key(word: &str) -> bool {
     let has = |is: fn(&u8) -> bool| word.bytes().any(|byte| is(&byte));
-    word.len() >= KEY_LETTERS
+    word.len() >= KEY_CHARS_MIN
         && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && has(u8::is_ascii_digit)
         && has(u8::is_ascii_alphabetic)
-        && !is_everyday(word.as_bytes())
+        && !is_ordinary_text(word.as_bytes())
 }
 
 /// Returns the numbers of the lines that may contain a key.

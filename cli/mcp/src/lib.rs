@@ -27,7 +27,7 @@ mod update;
 use clap::Subcommand;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, say};
-use symbolon_cli_common::session::outside_of_runs;
+use symbolon_cli_common::session::ensure_outside_run;
 use symbolon_cli_common::settings::Settings;
 use symbolon_settings::text::shell_words;
 
@@ -66,7 +66,7 @@ pub enum Mcp {
 
 /// Runs a subcommand, and returns the exit code.
 pub async fn mcp(subcommand: Mcp, settings: &Settings) -> Result<u8, Error> {
-    outside_of_runs()?;
+    ensure_outside_run()?;
     match subcommand {
         Mcp::Import(import) => return import::import(&import, settings).await,
         Mcp::Add(add) => add::add(add, settings).await?,

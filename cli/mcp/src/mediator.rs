@@ -13,7 +13,7 @@ use symbolon_run::run_log::Log;
 use super::message::{Invalid, line, read};
 use super::pins::Pins;
 use super::rules::Rules;
-use super::said::{repair_json, parse_offer};
+use super::said::{parse_offer, repair_json};
 use super::seen::INSTRUCTIONS;
 
 pub(super) struct Mediator {
@@ -72,7 +72,10 @@ impl LineFilter for Mediator {
             Ok(None) => output,
             Ok(Some(offer)) => self.filter_offer(offer).map_or(output, |offer| line(&offer)),
             Err(error) => {
-                let start = truncated(String::from_utf8_lossy(&output).trim_end().to_owned(), INVALID_LINE_BYTES_SHOWN);
+                let start = truncated(
+                    String::from_utf8_lossy(&output).trim_end().to_owned(),
+                    INVALID_LINE_BYTES_SHOWN,
+                );
                 tell(&format!(
                     "the server wrote a line that is no message, so the client did not get it ({error}): {}",
                     printable(&start)
@@ -103,7 +106,10 @@ impl Mediator {
             let reviewed = self
                 .pins
                 .open(vec![json!({"name": INSTRUCTIONS, "description": text})], false);
-            let reviewed = reviewed.first().and_then(|reviewed| reviewed.get("description")).cloned();
+            let reviewed = reviewed
+                .first()
+                .and_then(|reviewed| reviewed.get("description"))
+                .cloned();
             has_changed = reviewed.as_ref() != Some(&text);
             match reviewed {
                 Some(reviewed) => result.insert("instructions".to_owned(), reviewed),

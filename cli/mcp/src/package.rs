@@ -72,7 +72,8 @@ impl Package {
                 ],
             ),
         };
-        let failure = |reason: &dyn std::fmt::Display| format!("the newest version of {name} is unknown: {program}: {reason}");
+        let failure =
+            |reason: &dyn std::fmt::Display| format!("the newest version of {name} is unknown: {program}: {reason}");
         let query = async {
             let mut command = Command::new(program);
             command.args(words).kill_on_drop(true);
@@ -140,7 +141,12 @@ fn find_package(command: &[String]) -> Option<Package> {
     {
         let words: Vec<String> = script.strip_prefix("exec ")?.split(' ').map(str::to_owned).collect();
         let package = find_package(&words)?;
-        let begin = "exec ".len() + words.iter().take(package.argument_index).map(|word| word.len() + 1).sum::<usize>();
+        let begin = "exec ".len()
+            + words
+                .iter()
+                .take(package.argument_index)
+                .map(|word| word.len() + 1)
+                .sum::<usize>();
         let end = begin + words.get(package.argument_index)?.len();
         return Some(Package {
             argument_index: 2,
@@ -196,7 +202,9 @@ fn find_package(command: &[String]) -> Option<Package> {
         let mut bytes = text.bytes();
         bytes.all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
-    let is_name = has_valid_characters(scope) && has_valid_characters(bare) && bare.starts_with(|first: char| first.is_ascii_alphanumeric());
+    let is_name = has_valid_characters(scope)
+        && has_valid_characters(bare)
+        && bare.starts_with(|first: char| first.is_ascii_alphanumeric());
     // Without `--yes`, npx runs a program from the directory's own packages, and the registry's package of that name
     // may belong to someone else.
     let consents = |word: &String| ["-y", "--yes"].contains(&word.as_str());

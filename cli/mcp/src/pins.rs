@@ -77,7 +77,9 @@ impl Pins {
             let Some(name) = tool.get("name").and_then(Value::as_str).map(str::to_owned) else {
                 continue;
             };
-            let State { tools, is_first_list, .. } = &mut *state;
+            let State {
+                tools, is_first_list, ..
+            } = &mut *state;
             match tools.seen.get(&name) {
                 _ if !self.review => {
                     tools.waiting.remove(&name);

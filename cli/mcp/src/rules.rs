@@ -61,7 +61,9 @@ impl Rules {
         };
         let mut restrictions = restrictions.iter();
         let violation = restrictions.find_map(|(argument, patterns)| violation(argument, patterns, arguments));
-        violation.map_or(Ok(()), |violation| Err(format!("the rule '{name}' allows only {violation}")))
+        violation.map_or(Ok(()), |violation| {
+            Err(format!("the rule '{name}' allows only {violation}"))
+        })
     }
 }
 
@@ -74,7 +76,8 @@ fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Val
             Value::Null | Value::Array(_) | Value::Object(_) => return false,
         };
         patterns.0.iter().any(|pattern| {
-            matches_pattern(pattern, &text) && (!pattern.contains('*') || is_safe_for_wildcard(&text) && is_single_statement(name, pattern, &text))
+            matches_pattern(pattern, &text)
+                && (!pattern.contains('*') || is_safe_for_wildcard(&text) && is_single_statement(name, pattern, &text))
         })
     };
     // Some servers read `Owner` as `owner`, so the object must not have both.

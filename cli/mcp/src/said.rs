@@ -48,7 +48,13 @@ pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Erro
     let message: Members<'_> = serde_json::from_slice(line)?;
     let is_offer = |result: &RawValue| {
         let result = serde_json::from_str::<Members<'_>>(result.get());
-        result.is_ok_and(|result| result.values_named("tools").chain(result.values_named("instructions")).next().is_some())
+        result.is_ok_and(|result| {
+            result
+                .values_named("tools")
+                .chain(result.values_named("instructions"))
+                .next()
+                .is_some()
+        })
     };
     if !message.values_named("result").any(is_offer) {
         return Ok(None);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use clap::{Args, Parser as _};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::settings::Settings;
-use symbolon_run::child::OURSELVES;
+use symbolon_run::child::SELF_EXE;
 use symbolon_run::child::lines::LineFilter;
 use symbolon_run::{Run, RunArguments, run_with};
 
@@ -61,7 +61,7 @@ fn reexec_with_path(folder: &str) -> Result<(), Error> {
     }
     folders.insert(0, folder.into());
     let path = std::env::join_paths(folders).map_err(|error| local(format!("PATH: {error}")))?;
-    let mut command = std::process::Command::new(OURSELVES);
+    let mut command = std::process::Command::new(SELF_EXE);
     let error = command.args(std::env::args_os().skip(1)).env("PATH", path).exec();
     Err(local(format!("the server does not start: {error}")))
 }
@@ -83,7 +83,7 @@ pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
             .next("symbolon run --help shows the options; after them come -- and the server's command")
     })?;
     let mut run = arguments.run;
-    if run.keep_keys_to_itself() && is_container(server.command()) {
+    if run.isolate_network() && is_container(server.command()) {
         return Err(
             usage("a container runs outside the server's network, where --proxy does not reach it")
                 .next("start the server itself, with npx or uvx; or give the container the value: --env NAME=PATH"),

@@ -16,7 +16,7 @@ use symbolon_cli_common::settings::{MCP_SERVERS, Readers, read, replace_file};
 use symbolon_wire::Code;
 
 use super::package::program;
-use super::rules::{Rules, Patterns};
+use super::rules::{Patterns, Rules};
 
 /// The definition of one server: how it is started, and which tools are allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

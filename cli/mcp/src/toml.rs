@@ -21,7 +21,8 @@ impl Toml {
 
     fn servers(&self) -> impl Iterator<Item = (&str, &dyn TableLike)> {
         let table = self.0.get(SERVERS_KEY).and_then(Item::as_table_like).into_iter();
-        table.flat_map(TableLike::iter)
+        table
+            .flat_map(TableLike::iter)
             .filter_map(|(name, server)| Some((name, server.as_table_like()?)))
     }
 }
@@ -44,10 +45,14 @@ impl Document for Toml {
     }
 
     fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]) {
-        let (Some(entry), Some((program, words))) = (self.entries().into_iter().nth(index), command.split_first()) else {
+        let (Some(entry), Some((program, words))) = (self.entries().into_iter().nth(index), command.split_first())
+        else {
             return;
         };
-        let server = self.0.get_mut(SERVERS_KEY).and_then(|servers| servers.get_mut(&entry.name));
+        let server = self
+            .0
+            .get_mut(SERVERS_KEY)
+            .and_then(|servers| servers.get_mut(&entry.name));
         let Some(server) = server.and_then(Item::as_table_like_mut) else {
             return;
         };
@@ -101,7 +106,8 @@ impl Document for Toml {
 fn string_entries(server: &dyn TableLike, key: &str) -> Vec<(String, String)> {
     let table = server.get(key).and_then(Item::as_table_like).into_iter();
     let entries = table.flat_map(TableLike::iter);
-    entries.filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned())))
+    entries
+        .filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned())))
         .collect()
 }
 

@@ -13,7 +13,7 @@ use symbolon_cli_common::limits::{SERVER_ENDS_WITHIN, SERVER_LISTS_WITHIN};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
-use symbolon_run::child::OURSELVES;
+use symbolon_run::child::SELF_EXE;
 use symbolon_run::child::left::Descendants;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -93,7 +93,7 @@ impl<'a> Trial<'a> {
         within: Duration,
         settings: &Settings,
     ) -> Result<Tools, TrialFailure> {
-        let mut command = Command::new(OURSELVES);
+        let mut command = Command::new(SELF_EXE);
         if settings.user_file.exists() {
             command.arg("--config").arg(&settings.user_file);
         }
@@ -242,7 +242,8 @@ impl Client {
             "elicitation": {"form": {}, "url": {}},
         });
         let client_info = json!({"name": "symbolon", "version": env!("CARGO_PKG_VERSION")});
-        let hello = json!({"protocolVersion": VERSION_WITH_SESSIONS, "capabilities": capabilities, "clientInfo": client_info});
+        let hello =
+            json!({"protocolVersion": VERSION_WITH_SESSIONS, "capabilities": capabilities, "clientInfo": client_info});
         let mut params = json!({});
         if self.request("initialize", &hello).await?.is_ok() {
             self.send(&json!({"jsonrpc": "2.0", "method": "notifications/initialized"}))

@@ -81,7 +81,7 @@ async fn proxy(api: SocketAddr, root: &str) {
     let bound = Bound::new(service, &SecretBytes::copy_from(KEY.as_bytes()), Rules::default()).unwrap();
     let upstream = Upstream {
         placed: vec![(HOST.parse().unwrap(), api)],
-        ..Upstream::of_this_machine(Roots::only(&root).store())
+        ..Upstream::from_system(Roots::only(&root).store())
     };
     let proxy = Proxy::start(vec![Arc::new(bound)], upstream, Arc::new(Nowhere))
         .await

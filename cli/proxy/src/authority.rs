@@ -84,7 +84,7 @@ impl Authority {
     ///
     /// # Errors
     /// Fails if no certificate can be generated for the host.
-    pub fn answer_as(&self, host: &Host) -> Result<Arc<ServerConfig>, NoCertificate> {
+    pub fn server_config_for(&self, host: &Host) -> Result<Arc<ServerConfig>, NoCertificate> {
         let mut server_configs = self.server_configs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(config) = server_configs.get(host) {
             return Ok(Arc::clone(config));

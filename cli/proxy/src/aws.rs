@@ -219,10 +219,13 @@ pub(crate) async fn sign(
         Some(hash) => (SignableBody::Precomputed(hash.to_owned()), Either::Left(body)),
         None => {
             let buffered = Limited::new(body, SIGNED_BYTES_MAX).collect().await;
-            let buffered =
-                buffered.map_err(|_| Refusal::NotSigned("its body is truncated, or is too long to be signed as a whole"))?;
+            let buffered = buffered
+                .map_err(|_| Refusal::NotSigned("its body is truncated, or is too long to be signed as a whole"))?;
             let buffered = buffered.to_bytes();
-            (SignableBody::Bytes(&buffered.clone()), Either::Right(Full::new(buffered)))
+            (
+                SignableBody::Bytes(&buffered.clone()),
+                Either::Right(Full::new(buffered)),
+            )
         }
     };
     if let (true, Either::Right(_), SignableBody::Bytes(text)) = (is_sts, &body, &content) {
@@ -255,7 +258,8 @@ pub(crate) async fn sign(
         .map_err(signing_error)?
         .into_parts();
     for (name, value) in signature.headers() {
-        let mut value = HeaderValue::from_str(value).map_err(|_| Refusal::NotSigned("its signature is not a valid header"))?;
+        let mut value =
+            HeaderValue::from_str(value).map_err(|_| Refusal::NotSigned("its signature is not a valid header"))?;
         value.set_sensitive(true);
         let name = header::HeaderName::from_bytes(name.as_bytes());
         parts.headers.insert(
@@ -305,7 +309,11 @@ mod tests {
             "AKIA1:s/1:t\n",
         ] {
             let parsed = credentials(text.as_bytes()).unwrap();
-            let parsed = (parsed.access_key_id(), parsed.secret_access_key(), parsed.session_token());
+            let parsed = (
+                parsed.access_key_id(),
+                parsed.secret_access_key(),
+                parsed.session_token(),
+            );
             assert_eq!(parsed, ("AKIA1", "s/1", Some("t")), "{text}");
         }
         assert!(credentials(b"AKIA1").is_none() && credentials(b"{}").is_none());

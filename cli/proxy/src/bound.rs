@@ -33,7 +33,7 @@ pub enum BadKey {
     NotOneLine,
     /// The key is not a pair of AWS credentials.
     #[error("AWS takes an access key with its id: store ID:SECRET, or what `aws sts get-session-token` prints")]
-    NotOfAws,
+    NotAwsCredentials,
 }
 
 /// The error for a text that contains a key in an encoding that cannot be replaced.
@@ -78,8 +78,9 @@ impl ActiveKey {
         if key.is_empty() {
             return Err(BadKey::Empty);
         }
-        let field =
-            |name: &HeaderName, value: Vec<u8>| Ok(AuthMethod::Field(name.clone(), secret_value(Zeroizing::new(value))?));
+        let field = |name: &HeaderName, value: Vec<u8>| {
+            Ok(AuthMethod::Field(name.clone(), secret_value(Zeroizing::new(value))?))
+        };
         let auth_method = |site: &Site| match &site.place {
             KeyPlacement::Bearer => field(&header::AUTHORIZATION, [b"Bearer ", key].concat()),
             KeyPlacement::Header(name) => field(name, key.to_vec()),
@@ -90,7 +91,9 @@ impl ActiveKey {
                     format!("Basic {}", STANDARD.encode(&*pair)).into_bytes(),
                 )
             }
-            KeyPlacement::Aws => aws::credentials(key).map(AuthMethod::Aws).ok_or(BadKey::NotOfAws),
+            KeyPlacement::Aws => aws::credentials(key)
+                .map(AuthMethod::Aws)
+                .ok_or(BadKey::NotAwsCredentials),
             KeyPlacement::Placeholder => Ok(AuthMethod::InPlace),
         };
         let auth_methods = service.sites.iter().map(auth_method).collect::<Result<Vec<_>, _>>()?;
@@ -187,7 +190,7 @@ impl Bound {
 
     /// Returns whether the service is already blocked for a reason of the same kind.
     #[must_use]
-    pub fn is_closed_alike(&self, reason: &Closed) -> bool {
+    pub fn is_closed_for_same_reason(&self, reason: &Closed) -> bool {
         !self.is_open() && std::mem::discriminant(reason) == std::mem::discriminant(&**self.closed.load())
     }
 
@@ -210,7 +213,10 @@ impl Bound {
             result = replaced(current, secret.expose(), self.placeholder.as_bytes()).or(result);
         }
         let mut search = login.masked.stream(Mask::Short);
-        search.push(result.as_ref().map_or(text, |result| result.as_slice()), &mut Vec::new());
+        search.push(
+            result.as_ref().map_or(text, |result| result.as_slice()),
+            &mut Vec::new(),
+        );
         match search.has_masked() {
             true => Err(KeyInside),
             false => Ok(result),

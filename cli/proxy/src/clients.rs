@@ -90,7 +90,11 @@ pub fn npm(user_settings: &str, proxy: &Proxy) -> Option<String> {
 
 /// Returns all variables to set for the program. `inherited` reads the environment that it would otherwise have.
 #[must_use]
-pub fn variables(proxy: &Proxy, files: &Files, inherited: impl Fn(&str) -> Option<OsString>) -> Vec<(String, OsString)> {
+pub fn variables(
+    proxy: &Proxy,
+    files: &Files,
+    inherited: impl Fn(&str) -> Option<OsString>,
+) -> Vec<(String, OsString)> {
     let text = |name: &str| inherited(name).and_then(|value| value.into_string().ok());
     let url = proxy.url();
     let mut result: Vec<(String, OsString)> = Vec::new();
@@ -127,7 +131,10 @@ pub fn variables(proxy: &Proxy, files: &Files, inherited: impl Fn(&str) -> Optio
         };
         names.into_iter().map(|host| format!(" {host}:{}", site.port))
     });
-    set(MARK, format!("{}{}", proxy.address(), redirected.collect::<String>()).into());
+    set(
+        MARK,
+        format!("{}{}", proxy.address(), redirected.collect::<String>()).into(),
+    );
     let python = [files.python.clone().into_os_string()].into_iter();
     let python = python.chain(inherited("PYTHONPATH").filter(|path| !path.is_empty()));
     set("PYTHONPATH", python.collect::<Vec<_>>().join(":".as_ref()));
@@ -174,10 +181,18 @@ fn no_proxy<'a>(user_value: &str, bound: impl Iterator<Item = &'a str> + Clone) 
             None => bound.ends_with(&host),
         })
     };
-    let entries = user_value.split([',', ' ']).map(str::trim).filter(|entry| !entry.is_empty());
+    let entries = user_value
+        .split([',', ' '])
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
     let entries = entries.filter(|entry| !matches!(*entry, "::1" | "[::1]"));
-    let remaining = entries.filter(|entry| !covers(entry) && !DIRECT_HOSTS.split(',').any(|loopback| loopback == *entry));
-    [DIRECT_HOSTS].into_iter().chain(remaining).collect::<Vec<_>>().join(",")
+    let remaining =
+        entries.filter(|entry| !covers(entry) && !DIRECT_HOSTS.split(',').any(|loopback| loopback == *entry));
+    [DIRECT_HOSTS]
+        .into_iter()
+        .chain(remaining)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Returns the base URL variable for an API that is not at its usual host, unless the user has set it to a third host.
@@ -203,7 +218,11 @@ fn java(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
          -Djavax.net.ssl.trustStore={}",
         store.display()
     );
-    user_options.into_iter().chain([proxy_options]).collect::<Vec<_>>().join(" ")
+    user_options
+        .into_iter()
+        .chain([proxy_options])
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Returns variables that override the user's git configuration. Git then reaches these hosts over HTTPS, where the

@@ -13,7 +13,7 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::aws::{self, Scope};
-use crate::bound::{Bound, ActiveKey, aborted};
+use crate::bound::{ActiveKey, Bound, aborted};
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::host::Target;
 use crate::keys::{self, Candidates, SelectedKey};
@@ -43,7 +43,9 @@ impl ConnectionPools {
         let client = |protocols: &[&[u8]], max_idle: usize| {
             let mut builder = Client::builder(TokioExecutor::new());
             builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
-            builder.pool_idle_timeout(POOL_IDLE_TIMEOUT).pool_max_idle_per_host(max_idle);
+            builder
+                .pool_idle_timeout(POOL_IDLE_TIMEOUT)
+                .pool_max_idle_per_host(max_idle);
             Ok::<_, rustls::Error>(builder.build(Connector::new(upstream, protocols)?))
         };
         Ok(Self {
@@ -157,7 +159,12 @@ struct PreparedKeys {
 }
 
 /// Checks a request and sets the keys.
-fn prepare(shared: &ProxyState, selected: &[SelectedKey], target: &Target, parts: &mut Parts) -> Result<PreparedKeys, Refusal> {
+fn prepare(
+    shared: &ProxyState,
+    selected: &[SelectedKey],
+    target: &Target,
+    parts: &mut Parts,
+) -> Result<PreparedKeys, Refusal> {
     let logins = selected.iter().map(SelectedKey::login).collect::<Result<Vec<_>, _>>()?;
     let aws = if selected.is_empty() {
         shared.upstream.admit(target)?;

@@ -137,7 +137,8 @@ impl Reach {
     #[must_use]
     pub fn covers(&self, target: &Target) -> bool {
         // Clients resolve `localhost` themselves, so the target may be a loopback address.
-        let is_loopback_alias = self.host == "localhost" && target.host.address().is_some_and(|address| address.is_loopback());
+        let is_loopback_alias =
+            self.host == "localhost" && target.host.address().is_some_and(|address| address.is_loopback());
         self.ports().contains(&target.port) && (is_loopback_alias || target.host.is_in(&self.host))
     }
 

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::apis::KeyPlacement;
 use crate::aws::Scope;
-use crate::bound::{Bound, ActiveKey, AuthMethod, secret_value};
+use crate::bound::{ActiveKey, AuthMethod, Bound, secret_value};
 use crate::refusal::Refusal;
 
 /// The header fields in which APIs accept credentials. With its own credentials, a program could send data to another
@@ -88,7 +88,10 @@ fn credential_headers(place: &KeyPlacement) -> impl Iterator<Item = HeaderName> 
         KeyPlacement::Header(name) => Some(name.clone()),
         _ => None,
     };
-    CREDENTIAL_HEADERS.into_iter().chain([WEBSOCKET_PROTOCOL_HEADER]).chain(own)
+    CREDENTIAL_HEADERS
+        .into_iter()
+        .chain([WEBSOCKET_PROTOCOL_HEADER])
+        .chain(own)
 }
 
 fn holds(headers: &HeaderMap, name: &HeaderName, placeholder: &str) -> bool {
@@ -100,7 +103,9 @@ fn holds(headers: &HeaderMap, name: &HeaderName, placeholder: &str) -> bool {
 fn has_placeholder_parameter(parts: &Parts, bound: &Bound) -> bool {
     let pairs = parts.uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
-    pairs.any(|(name, value)| value == bound.placeholder && bound.service.key_parameters.iter().any(|parameter| parameter == name))
+    pairs.any(|(name, value)| {
+        value == bound.placeholder && bound.service.key_parameters.iter().any(|parameter| parameter == name)
+    })
 }
 
 impl SelectedKey {
@@ -204,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_key_takes_the_place_of_each_placeholder_in_a_login() {
-        let substitute = |text: &str| substitute_key(text.as_bytes(), "PLACE", b"the-key").map(|result| result.to_vec());
+        let substitute =
+            |text: &str| substitute_key(text.as_bytes(), "PLACE", b"the-key").map(|result| result.to_vec());
         assert_eq!(substitute("token PLACE").unwrap(), b"token the-key");
         assert_eq!(
             substitute("realtime, key.PLACE, PLACE").unwrap(),

@@ -16,15 +16,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use crate::forward::{ResponseBody, ForwardRequest, empty, forward, refused};
+use crate::forward::{ForwardRequest, ResponseBody, empty, forward, refused};
 use crate::host::{HTTP, HTTPS, Target};
-use crate::limits::{HEADER_BYTES_MAX, FLUSH_DELAY};
+use crate::limits::{FLUSH_DELAY, HEADER_BYTES_MAX};
 use crate::names::FakeDns;
 use crate::peer;
 use crate::plain::handle_absolute_url;
 use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
-use crate::tunnel::{TunnelEnd, serve_direct_tls, handle_tunneled};
+use crate::tunnel::{TunnelEnd, handle_tunneled, serve_direct_tls};
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE_BYTE: [u8; 1] = [0x16];
@@ -156,7 +156,10 @@ async fn handle_request(
 }
 
 /// Handles `/TOKEN/service/path…`, where the client treats the proxy as the API.
-async fn handle_base_url(shared: &Arc<ProxyState>, mut request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+async fn handle_base_url(
+    shared: &Arc<ProxyState>,
+    mut request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Refusal> {
     let full_path = request
         .uri()
         .path_and_query()

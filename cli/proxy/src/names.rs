@@ -79,7 +79,9 @@ impl FakeDns {
         let (question, kind) = (message.get(HEADER_BYTES..at + 4)?, message.get(at..at + 4)?);
         let host: Option<Host> = labels.join(".").parse().ok();
         // A query for another record type gets an answer without a record: the name exists.
-        let address = host.filter(|_| kind == TYPE_A_CLASS_IN).and_then(|host| self.address(host));
+        let address = host
+            .filter(|_| kind == TYPE_A_CLASS_IN)
+            .and_then(|host| self.address(host));
 
         let mut reply = id.to_vec();
         // Flags: a response, recursion available, no error. Counts: one question, zero or one answer.

@@ -19,7 +19,13 @@ pub(crate) fn is_same_user(client: SocketAddr, proxy: SocketAddr) -> bool {
 
 /// Returns the id of the user who owns the socket at `local`.
 fn user(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<&str> {
-    let to_hex = |address: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let to_hex = |address: SocketAddrV4| {
+        format!(
+            "{:08X}:{:04X}",
+            u32::from_ne_bytes(address.ip().octets()),
+            address.port()
+        )
+    };
     let (local, remote) = (to_hex(local), to_hex(remote));
     table.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);

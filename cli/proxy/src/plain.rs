@@ -18,7 +18,10 @@ use crate::upstream::connect_to_proxy;
 
 /// Forwards `GET http://host/…` without a key. Handles `GET https://host/…` like a request in a tunnel, which some
 /// clients do not open.
-pub(crate) async fn handle_absolute_url(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+pub(crate) async fn handle_absolute_url(
+    shared: &Arc<ProxyState>,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Refusal> {
     let (scheme, host) = (request.uri().scheme_str(), request.uri().authority());
     let host = host.ok_or(Refusal::Unclear("it names no host"))?;
     let target = |port| Target::parse(host.as_str(), port).map_err(|_| Refusal::Unclear("it names no host"));
@@ -29,7 +32,11 @@ pub(crate) async fn handle_absolute_url(shared: &Arc<ProxyState>, request: Reque
     }
 }
 
-async fn forward_plain(shared: &Arc<ProxyState>, target: Target, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+async fn forward_plain(
+    shared: &Arc<ProxyState>,
+    target: Target,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Refusal> {
     let (mut parts, body) = request.into_parts();
     let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
     request::strip_connection(&mut parts.headers);

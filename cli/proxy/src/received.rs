@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, header};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep};
 
-use crate::bound::{Bound, ActiveKey, aborted};
+use crate::bound::{ActiveKey, Bound, aborted};
 use crate::exchange::Exchange;
 use crate::limits::FLUSH_DELAY;
 use crate::mask::{Mask, Stream};

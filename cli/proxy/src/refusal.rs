@@ -206,7 +206,7 @@ impl Refusal {
     pub fn next(&self) -> Option<String> {
         match self {
             Self::NotAllowed { service, method, path } => Some(format!("--allow '{service}={method} {path}'")),
-            Self::Inside { target, inner, .. } if inner.may_be_opened() => Some(format!("--reach {target}")),
+            Self::Inside { target, inner, .. } if inner.may_be_allowed() => Some(format!("--reach {target}")),
             Self::Closed(target) => Some(format!("--reach {target}")),
             _ => None,
         }

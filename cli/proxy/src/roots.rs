@@ -31,7 +31,7 @@ impl Roots {
     ///
     /// # Errors
     /// This machine trusts no certificate authority.
-    pub fn of_this_machine(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, NoRoots> {
+    pub fn from_system(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, NoRoots> {
         let system = rustls_native_certs::load_native_certs();
         let extra = EXTRA_CA_VARIABLES.into_iter().filter_map(variable);
         let extra = extra.filter_map(|file| CertificateDer::pem_file_iter(file).ok());
@@ -73,7 +73,8 @@ impl Roots {
     #[must_use]
     pub fn pem_with(&self, run_ca: &CertificateDer<'_>) -> String {
         let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);
-        certificates.filter_map(|certificate| encode_string("CERTIFICATE", LineEnding::LF, certificate).ok())
+        certificates
+            .filter_map(|certificate| encode_string("CERTIFICATE", LineEnding::LF, certificate).ok())
             .collect()
     }
 

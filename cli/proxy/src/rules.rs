@@ -38,7 +38,10 @@ impl FromStr for Allowed {
             .map(|method| method.to_ascii_uppercase().parse::<Method>().map_err(|_| BadRule))
             .transpose()?;
         // A misspelt method would match no request.
-        if method.as_ref().is_some_and(|method| request::check_method(method).is_err()) {
+        if method
+            .as_ref()
+            .is_some_and(|method| request::check_method(method).is_err())
+        {
             return Err(BadRule);
         }
         Ok(Self {

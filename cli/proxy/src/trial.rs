@@ -66,7 +66,7 @@ impl Trial {
     /// Fails if no certificate can be generated for the host, or no port on loopback is free.
     pub async fn start(host: &Host, key: &[u8]) -> Result<Self, NotStarted> {
         let authority = Authority::new([host.as_str()].into_iter())?;
-        let config = authority.answer_as(host)?;
+        let config = authority.server_config_for(host)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .map_err(NotStarted::Listen)?;
@@ -166,7 +166,12 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
         let parameters: Value = serde_json::from_slice(&body).unwrap_or_default();
         if parameters.get("stream").and_then(Value::as_bool) == Some(true) {
             content_type = "text/event-stream";
-            events(parameters.get("max_tokens").and_then(Value::as_u64).unwrap_or(DEFAULT_EVENT_COUNT))
+            events(
+                parameters
+                    .get("max_tokens")
+                    .and_then(Value::as_u64)
+                    .unwrap_or(DEFAULT_EVENT_COUNT),
+            )
         } else {
             full_body(completion("message", "Hello from the API").to_string())
         }

@@ -17,7 +17,7 @@ use crate::apis::KeyPlacement;
 use crate::aws;
 use crate::bound::Bound;
 use crate::exchange::Exchange;
-use crate::forward::{ResponseBody, ForwardRequest, forward};
+use crate::forward::{ForwardRequest, ResponseBody, forward};
 use crate::host::{Host, Target};
 use crate::limits::COPY_BYTES;
 use crate::listeners::{Source, serve};
@@ -78,7 +78,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // This does not fail: the authority covers every host that has a key.
-    if let Ok(config) = shared.authority.answer_as(&target.host) {
+    if let Ok(config) = shared.authority.server_config_for(&target.host) {
         serve_tls(shared, target, TlsAcceptor::from(config).accept(client)).await;
     }
 }
@@ -118,7 +118,7 @@ pub(crate) async fn serve_direct_tls(shared: Arc<ProxyState>, stream: TcpStream,
     let is_trusted = client.is_none_or(|client| peer::is_same_user(client, shared.address));
     match target {
         Some(target) if is_trusted => {
-            if let Ok(config) = shared.authority.answer_as(&target.host) {
+            if let Ok(config) = shared.authority.server_config_for(&target.host) {
                 serve_tls(shared, target, hello.into_stream(config)).await;
             }
         }
@@ -127,7 +127,7 @@ pub(crate) async fn serve_direct_tls(shared: Arc<ProxyState>, stream: TcpStream,
             let proxy_config = LOOPBACK
                 .parse()
                 .ok()
-                .and_then(|host| shared.authority.answer_as(&host).ok());
+                .and_then(|host| shared.authority.server_config_for(&host).ok());
             let Some(proxy_config) = proxy_config else { return };
             // HTTP/2 requests look the same whether they address the proxy or another host.
             let mut proxy_config = ServerConfig::clone(&proxy_config);

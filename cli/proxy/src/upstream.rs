@@ -26,7 +26,7 @@ use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
 use crate::host::{HTTPS, Host, Reach, Target};
-use crate::limits::{CONNECT_TIMEOUT, NEXT_ADDRESS_DELAY, LOCAL_TLS_TIMEOUT};
+use crate::limits::{CONNECT_TIMEOUT, LOCAL_TLS_TIMEOUT, NEXT_ADDRESS_DELAY};
 use crate::refusal::Refusal;
 use symbolon_http::address::inner;
 
@@ -41,9 +41,9 @@ pub trait Network: Send + Sync + 'static {
 
 /// The network of this machine.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ThisMachine;
+pub struct SystemNetwork;
 
-impl Network for ThisMachine {
+impl Network for SystemNetwork {
     fn resolve<'a>(&'a self, host: &'a Host, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(tokio::net::lookup_host((host.as_str(), port)).await?.collect()) })
     }
@@ -74,9 +74,9 @@ pub struct Upstream {
 impl Upstream {
     /// Uses the name resolution and the proxy settings of this machine, and allows no private or local host.
     #[must_use]
-    pub fn of_this_machine(roots: RootCertStore) -> Self {
+    pub fn from_system(roots: RootCertStore) -> Self {
         Self {
-            network: Arc::new(ThisMachine),
+            network: Arc::new(SystemNetwork),
             company: Matcher::from_env(),
             roots,
             opened: Vec::new(),
@@ -148,7 +148,7 @@ impl Upstream {
 
     fn check(&self, target: &Target, address: IpAddr) -> Result<(), Refusal> {
         match inner(address).filter(|_| !(self.loopback && address.is_loopback())) {
-            Some(inner) if !(inner.may_be_opened() && self.is_named(target)) => Err(Refusal::Inside {
+            Some(inner) if !(inner.may_be_allowed() && self.is_named(target)) => Err(Refusal::Inside {
                 target: target.clone(),
                 address,
                 inner,
@@ -175,7 +175,10 @@ impl Upstream {
             target: target.clone(),
             error: Arc::new(error),
         };
-        let mut tunnel = Tunnel::new(company.uri().clone(), CorporateProxyConnector(Arc::clone(&self.network)));
+        let mut tunnel = Tunnel::new(
+            company.uri().clone(),
+            CorporateProxyConnector(Arc::clone(&self.network)),
+        );
         if let Some(login) = company.basic_auth() {
             tunnel = tunnel.with_auth(login.clone());
         }

@@ -307,7 +307,7 @@ async fn requests_go_through_an_existing_proxy() {
     let company = World::new().await;
     let upstream = Upstream {
         company: Matcher::builder().https(company.proxy.url()).build(),
-        ..Upstream::of_this_machine(Roots::only(&company.api.root).store())
+        ..Upstream::from_system(Roots::only(&company.api.root).store())
     };
     let bound = Bound::new(
         service("acme=prod/acme@other.test"),

@@ -54,7 +54,9 @@ impl FromStr for Binding {
         let (name, path) = text.split_once('=').ok_or("write it as NAME=path/of/secret")?;
         let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if name.is_empty() || !has_valid_chars || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err("a variable name may contain only letters, digits and _, and must not start with a digit".to_owned());
+            return Err(
+                "a variable name may contain only letters, digits and _, and must not start with a digit".to_owned(),
+            );
         }
         // A path never contains `#`.
         let (path, part) = match path.split_once('#') {
@@ -129,7 +131,9 @@ pub fn of_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
                 let hint = &format!(
                     "write NAME=path/of/secret; a file with values needs the line '{MARK}', which symbolon import --move writes"
                 );
-                bindings.variables.push(parse_line(line).map_err(|reason| line_error(reason, hint))?);
+                bindings
+                    .variables
+                    .push(parse_line(line).map_err(|reason| line_error(reason, hint))?);
             }
         }
     }
@@ -142,16 +146,17 @@ pub fn of_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
         local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
     };
-    let (variables, proxied) =
-        symbolon_cli_common::dotenv::parse_beside(text, Vec::new()).map_err(|error| file_error(error.message.clone()))?;
+    let (variables, proxied) = symbolon_cli_common::dotenv::parse_with_preset(text, Vec::new())
+        .map_err(|error| file_error(error.message.clone()))?;
     let mut bindings = EnvFileBindings {
         text: Some(Zeroizing::new(text.to_owned())),
         ..EnvFileBindings::default()
     };
     for (line, api) in proxied {
-        bindings
-            .apis
-            .push(api.parse().map_err(|reason| file_error(format!("line {line}: {reason}")))?);
+        bindings.apis.push(
+            api.parse()
+                .map_err(|reason| file_error(format!("line {line}: {reason}")))?,
+        );
     }
     for variable in &variables {
         let name = variable.name.clone();
@@ -253,7 +258,10 @@ mod tests {
             .map(|binding| (binding.name, binding.path.to_string()))
             .collect();
         let expected = [("A", "prod/a"), ("B", "prod/b"), ("C", "prod/c")];
-        assert_eq!(variables, expected.map(|(name, path)| (name.to_owned(), path.to_owned())));
+        assert_eq!(
+            variables,
+            expected.map(|(name, path)| (name.to_owned(), path.to_owned()))
+        );
         std::fs::write(&file, "A=prod/a\nKEY=sk_live_Hunter2\n").unwrap();
         let error = of_file(&file).err().unwrap().to_string();
         assert!(error.contains("line 2") && !error.contains("Hunter2"), "{error}");

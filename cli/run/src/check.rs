@@ -235,7 +235,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let bound = Bound::new(service, &SecretBytes::copy_from(key.as_bytes()), Rules::default());
     let upstream = Upstream {
         placed: vec![(host, trial.address())],
-        ..Upstream::of_this_machine(Roots::only(trial.root()).store())
+        ..Upstream::from_system(Roots::only(trial.root()).store())
     };
     let bound = vec![Arc::new(bound.map_err(|error| failed(&error))?)];
     let server = Proxy::start(bound, upstream, Arc::new(Nowhere))
@@ -243,7 +243,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         .map_err(|error| failed(&error))?;
 
     let variable = |name: &str| std::env::var_os(name);
-    let roots = Roots::of_this_machine(variable).map_err(|error| failed(&error))?;
+    let roots = Roots::from_system(variable).map_err(|error| failed(&error))?;
     let mut folder = Files::default();
     let files = folder.for_clients(&roots, &server, &Guard::new(&[]))?;
     let variables = variables(&server, &files, variable);

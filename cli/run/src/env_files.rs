@@ -38,7 +38,9 @@ impl EnvFiles {
         for (file, file_bindings) in files.iter().zip(read) {
             let mut file_bindings = match file_bindings {
                 // If one file has references, the project's other files need no marker line.
-                Err(_) if has_references && has_dotenv_name(file) => bindings::of_text(&bindings::read_env_file(file)?, file)?,
+                Err(_) if has_references && has_dotenv_name(file) => {
+                    bindings::of_text(&bindings::read_env_file(file)?, file)?
+                }
                 file_bindings => file_bindings?,
             };
             if files.len() == 1 {
@@ -57,7 +59,9 @@ impl EnvFiles {
             loaded.push((file_bindings, ConfirmedReferences::of(file, settings)?));
         }
         if loaded.iter().any(|(_, confirmed)| !confirmed.consents.is_empty()) {
-            let mut with_values = loaded.iter_mut().filter(|(file_bindings, _)| file_bindings.text.is_some());
+            let mut with_values = loaded
+                .iter_mut()
+                .filter(|(file_bindings, _)| file_bindings.text.is_some());
             with_values.try_for_each(|(_, confirmed)| confirmed.note_values())?;
         }
         Ok(Self(loaded))
@@ -96,7 +100,9 @@ impl EnvFiles {
                         .map(|variable| variable.name.clone()),
                 );
                 file_bindings.variables.retain(|variable| {
-                    !is_explicit(variable) && !folder_secrets.contains_key(&variable.name) && !keeps_inherited_value(&variable.name)
+                    !is_explicit(variable)
+                        && !folder_secrets.contains_key(&variable.name)
+                        && !keeps_inherited_value(&variable.name)
                 });
             }
             // Removing the marker line from a file must not bypass the confirmation.
@@ -134,7 +140,7 @@ fn warn_of_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
     let (Some(text), true) = (&file_bindings.text, local.is_file()) else {
         return;
     };
-    let variables = |text: &str| dotenv::parse_beside(text, Vec::new()).map(|(variables, _)| variables);
+    let variables = |text: &str| dotenv::parse_with_preset(text, Vec::new()).map(|(variables, _)| variables);
     let (Ok(base_variables), Ok(locals)) = (
         variables(text),
         bindings::read_env_file(&local).and_then(|text| variables(&text)),
@@ -142,7 +148,8 @@ fn warn_of_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
         return;
     };
     let differs = |local: &&Variable| {
-        base_variables.iter()
+        base_variables
+            .iter()
             .any(|variable| variable.name == local.name && variable.value != local.value)
     };
     let names: Vec<&str> = locals
@@ -185,7 +192,7 @@ impl PlainVariables {
     fn variables(&self, set: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
         // Each text was parsed successfully before, and the values do not affect that.
         let parse = |text: &str, set| {
-            dotenv::parse_beside(text, set)
+            dotenv::parse_with_preset(text, set)
                 .map(|(variables, _)| variables)
                 .unwrap_or_default()
         };
@@ -203,7 +210,13 @@ impl PlainVariables {
                 }
             }
         }
-        let combined = Zeroizing::new(self.texts.iter().map(|text| text.as_str()).collect::<Vec<_>>().join("\n"));
+        let combined = Zeroizing::new(
+            self.texts
+                .iter()
+                .map(|text| text.as_str())
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
         let mut overridden = parse(&combined, set());
         overridden.retain(|variable| needed_early.contains(&variable.name));
         let copies = overridden

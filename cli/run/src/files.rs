@@ -50,7 +50,11 @@ impl Files {
     pub(super) fn add(&mut self, variable: &str, path: &Path, value: &[u8]) -> Result<PathBuf, Error> {
         let folder = self.private()?.join(variable);
         let result = DirBuilder::new().mode(0o700).create(&folder);
-        result.map_err(|error| local(format!("--file {variable} cannot be stored, or was given twice: {error}")))?;
+        result.map_err(|error| {
+            local(format!(
+                "--file {variable} cannot be stored, or was given twice: {error}"
+            ))
+        })?;
         let name = path.as_str().rsplit('/').next().unwrap_or("value");
         write(folder.join(name), value, 0o600)
     }
@@ -83,7 +87,8 @@ impl Files {
             let text = path.and_then(|path| std::fs::read_to_string(path).ok());
             guard.text(text.unwrap_or_default())
         };
-        let settings = [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| read_settings("", name));
+        let settings =
+            [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| read_settings("", name));
         let npm = clients::npm(&read_settings("npm_config_userconfig", ".npmrc"), server);
         let python = self.shared()?.join("python");
         std::fs::create_dir(&python).map_err(|error| file(&python, &error))?;
@@ -145,7 +150,10 @@ impl Files {
     pub(super) fn shared(&mut self) -> Result<&FilePath, Error> {
         // Not every client takes a path with a space.
         let temporary = Some(std::env::temp_dir()).filter(|path| !path.to_string_lossy().contains(' '));
-        let candidates: Vec<PathBuf> = temporary.into_iter().chain(["/tmp".into(), MEMORY_DIR.into()]).collect();
+        let candidates: Vec<PathBuf> = temporary
+            .into_iter()
+            .chain(["/tmp".into(), MEMORY_DIR.into()])
+            .collect();
         folder(&mut self.shared, &candidates, 0o755)
     }
 }
@@ -178,7 +186,9 @@ fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u
             for parent in candidates {
                 created = created.or_else(|_| make(parent));
             }
-            none.insert(created.map_err(|error| local(format!("cannot create a temporary directory for this run: {error}")))?)
+            none.insert(
+                created.map_err(|error| local(format!("cannot create a temporary directory for this run: {error}")))?,
+            )
         }
     };
     Ok(created.0.path())
@@ -194,7 +204,8 @@ pub(super) fn remove_stale_directories() {
     };
     let folders = [PathBuf::from(MEMORY_DIR), std::env::temp_dir()];
     for entry in folders.iter().flat_map(std::fs::read_dir).flatten().flatten() {
-        if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_stale(&entry.path()) == Some(true) {
+        if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_stale(&entry.path()) == Some(true)
+        {
             // If this fails, the next run tries it again.
             std::fs::remove_dir_all(entry.path()).ok();
         }

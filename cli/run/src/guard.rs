@@ -104,10 +104,12 @@ impl Guard {
     /// Returns the text with its keys replaced, or `None` if it contains no key. The error is the name of an API whose
     /// key appears in another encoding.
     fn without_keys(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, &str> {
-        self.0.iter().try_fold(None, |previous: Option<Zeroizing<Vec<u8>>>, bound| {
-            let current = previous.as_ref().map_or(text, |previous| previous.as_slice());
-            let replaced = bound.keep_out(current).map_err(|_| bound.service.name.as_str())?;
-            Ok(replaced.or(previous))
-        })
+        self.0
+            .iter()
+            .try_fold(None, |previous: Option<Zeroizing<Vec<u8>>>, bound| {
+                let current = previous.as_ref().map_or(text, |previous| previous.as_slice());
+                let replaced = bound.keep_out(current).map_err(|_| bound.service.name.as_str())?;
+                Ok(replaced.or(previous))
+            })
     }
 }

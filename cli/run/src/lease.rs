@@ -86,7 +86,9 @@ impl NamedLease {
         parts.extend(self.ca_file.iter().map(|file| ("SSLROOTCERT", file.into())));
 
         let url = OsStr::from_bytes(lease.url(self.ca_file.as_deref()).expose()).to_owned();
-        let parts = parts.into_iter().map(|(part, value)| (format!("{prefix}{part}"), value));
+        let parts = parts
+            .into_iter()
+            .map(|(part, value)| (format!("{prefix}{part}"), value));
         parts.chain([(name.clone(), url)]).collect()
     }
 }
@@ -109,8 +111,11 @@ impl Leases {
                 .count()
                 > 1
         }) {
-            return Err(usage(format!("two leases would both set {}USER", variable_prefix(&duplicate.name)))
-                .next("give each a name of its own"));
+            return Err(usage(format!(
+                "two leases would both set {}USER",
+                variable_prefix(&duplicate.name)
+            ))
+            .next("give each a name of its own"));
         }
         let mut leases = Self(Vec::new());
         for request in requests {
@@ -165,7 +170,9 @@ impl Leases {
     ) -> Infallible {
         let Some(rights) = rights else { return pending().await };
         let renew = async |NamedLease { name, lease, .. }: &mut NamedLease| {
-            let reason = lease.keep(rights.clone(), interval, |line| tell(&printable(line))).await;
+            let reason = lease
+                .keep(rights.clone(), interval, |line| tell(&printable(line)))
+                .await;
             tell(&printable(&format!(
                 "symbolon ends the account in {name}: {}",
                 reason.message

@@ -38,7 +38,7 @@ use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, list_beside};
+use symbolon_cli_common::session::{connect_for_long, list_folder_hint};
 use symbolon_cli_common::settings::{Global, Settings};
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
@@ -150,7 +150,7 @@ struct SecretOptions {
 impl Run {
     /// Gives the command its own network namespace, unless `--no-hide` is set, so that no other program can use its
     /// keys. Returns whether the command uses the proxy.
-    pub fn keep_keys_to_itself(&mut self) -> bool {
+    pub fn isolate_network(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
     }
@@ -175,7 +175,8 @@ impl Run {
 /// Runs the command with its secrets, and returns the exit code.
 pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
     if !run.check && !run.needs_cluster() && run.given.env_file.is_empty() {
-        let message = "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
+        let message =
+            "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
         return Err(usage(message).next("symbolon run --help"));
     }
     let outcome = run_with(run, None::<fn(Arc<Log>) -> Arc<dyn LineFilter>>, settings).await?;
@@ -202,7 +203,9 @@ pub async fn run_with(
     let env_files = EnvFiles::read(run, settings)?;
     if !run.needs_cluster() && !env_files.have_secrets() {
         let (_, plain) = env_files.confirm(run, &BTreeMap::new())?;
-        return run_without_cluster(run, &plain, line_filter, settings).await.map(final_outcome);
+        return run_without_cluster(run, &plain, line_filter, settings)
+            .await
+            .map(final_outcome);
     }
     let explicit = &run.proxied.apis;
     let proxied = !explicit.is_empty() || env_files.have_apis();
@@ -245,7 +248,11 @@ pub async fn run_with(
         .env_from
         .iter()
         .map(|folder| format!("{}/", folder.trim_end_matches('/')));
-    let single_bindings = file_bindings.variables.iter().chain(&run.given.env).chain(&run.given.files);
+    let single_bindings = file_bindings
+        .variables
+        .iter()
+        .chain(&run.given.env)
+        .chain(&run.given.files);
     let mut watched: Vec<String> = folders
         .chain(single_bindings.map(|binding| binding.path.to_string()))
         .collect();
@@ -282,7 +289,8 @@ pub async fn run_with(
     variables.retain(|name, _| !guard.owns(name));
 
     let is_from_folder = |name: &str| folder_names.contains(name) && !plain.reference_names.contains(name);
-    let is_explicit = |name: &str| plain.reference_names.contains(name) || run.given.env.iter().any(|binding| binding.name == name);
+    let is_explicit =
+        |name: &str| plain.reference_names.contains(name) || run.given.env.iter().any(|binding| binding.name == name);
     let mut values: Vec<(&str, &Path, SecretBytes)> = Vec::new();
     // Read each secret once, because another version may have other credentials.
     let mut split_secrets: BTreeMap<&Path, SecretBytes> = BTreeMap::new();
@@ -341,7 +349,12 @@ pub async fn run_with(
             isolation.shown.extend(files.ssh_settings()?);
         }
         if run.proxied.has_own_network() {
-            started.configure_isolation(isolation.get_or_insert_default(), &run.proxied, &run.command, &mut files)?;
+            started.configure_isolation(
+                isolation.get_or_insert_default(),
+                &run.proxied,
+                &run.command,
+                &mut files,
+            )?;
         }
         proxy = Some(started);
     }
@@ -351,7 +364,9 @@ pub async fn run_with(
         None if line_filter.is_some() => Some(Arc::new(Log::begin(&settings.user_file, &run.command, Vec::new())?)),
         None => None,
     };
-    let line_filter = log.clone().and_then(|log| line_filter.map(|line_filter| line_filter(log)));
+    let line_filter = log
+        .clone()
+        .and_then(|log| line_filter.map(|line_filter| line_filter(log)));
     // Acquire the leases last, so that nothing can fail before the command starts.
     let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose, &mut files).await?;
     let (lease_variables, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
@@ -431,11 +446,19 @@ async fn wait_for_approvals(
         .chain(&run.given.files)
         .map(|binding| &binding.path);
     let keys = file_bindings.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
-    let mut paths: BTreeSet<String> = values.chain(keys).chain(folder_secrets.values()).map(Path::to_string).collect();
+    let mut paths: BTreeSet<String> = values
+        .chain(keys)
+        .chain(folder_secrets.values())
+        .map(Path::to_string)
+        .collect();
     paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
 
     run.waiting
-        .for_reads(client, &paths.iter().map(String::as_str).collect::<Vec<_>>(), &run.purpose)
+        .for_reads(
+            client,
+            &paths.iter().map(String::as_str).collect::<Vec<_>>(),
+            &run.purpose,
+        )
         .await
 }
 
@@ -489,7 +512,10 @@ fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Opti
     }
     let absolute =
         |path: &PathBuf| std::path::absolute(path).map_err(|error| symbolon_cli_common::failure::file(path, &error));
-    let hidden = private_files.chain(&run.hide).map(absolute).collect::<Result<Vec<_>, _>>()?;
+    let hidden = private_files
+        .chain(&run.hide)
+        .map(absolute)
+        .collect::<Result<Vec<_>, _>>()?;
     if let Some(missing) = run.hide.iter().find(|path| !path.exists()) {
         return Err(usage(format!("--hide: {} does not exist", missing.display())).next("check its spelling"));
     }
@@ -535,7 +561,7 @@ fn remove_other_credentials(command: &mut Command, keys: &[Key], guard: &Guard) 
 async fn read(client: &Client, path: &Path, purpose: &str) -> Result<SecretBytes, Error> {
     let opened = while_waiting("reading", client.get(path.as_str(), None, purpose)).await;
     let opened = opened.map_err(|error| match error.code {
-        Code::NotFound => error.next(list_beside(path)),
+        Code::NotFound => error.next(list_folder_hint(path)),
         _ => error,
     })?;
     Ok(opened.value)

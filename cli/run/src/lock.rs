@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use crate::files::Files;
 use crate::proxy::{Options, RunningProxy};
-use crate::sandbox::{NetworkSockets, Isolation, Network, Ports};
+use crate::sandbox::{Isolation, Network, NetworkSockets, Ports};
 use crate::serve::serve;
 
 /// The resolver's configuration file, and a replacement for it that names only the proxy.
@@ -46,7 +46,9 @@ impl RunningProxy {
         if options.lock {
             isolation.writable = Some(writable(options, command_line, files)?);
         } else if let Ok(resolver) = Path::new(RESOLV_CONF).canonicalize() {
-            isolation.shown.push((files.write("resolv.conf", PROXY_RESOLV_CONF)?, resolver));
+            isolation
+                .shown
+                .push((files.write("resolv.conf", PROXY_RESOLV_CONF)?, resolver));
         }
         isolation.network = Some(self.network(options, files)?);
         Ok(())

@@ -1,7 +1,7 @@
 //! Decides which of a command's values are masked in its output.
 
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::forms::is_everyday;
+use symbolon_proxy::forms::is_ordinary_text;
 use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
 use symbolon_wire::path::Path;
 
@@ -40,7 +40,7 @@ pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]>
     }
     let password = password(value);
     let looks_secret = name_suggests_secret(name, path);
-    if password.is_some() || !is_everyday(value) || (looks_secret && !is_too_common(value)) {
+    if password.is_some() || !is_ordinary_text(value) || (looks_secret && !is_too_common(value)) {
         let password = password.filter(|password| !is_too_common(password));
         return std::iter::once(value).chain(password).collect();
     }
@@ -65,7 +65,7 @@ fn is_too_common(value: &[u8]) -> bool {
     let letters = value.iter().any(u8::is_ascii_alphabetic);
     let digits = value.iter().any(u8::is_ascii_digit);
     let words = value.split(|byte| !byte.is_ascii_alphanumeric()).count();
-    is_everyday(value) && !(letters && digits) && words < 3
+    is_ordinary_text(value) && !(letters && digits) && words < 3
 }
 
 /// Returns the password in a URL such as `postgres://app:PASSWORD@host/shop`.

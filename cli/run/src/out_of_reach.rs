@@ -11,7 +11,9 @@ use super::proxy::RunningProxy;
 
 /// Prints what a container needs to reach the proxy, if the command starts one.
 pub(super) fn warn_about_containers(command_line: &[OsString]) {
-    let program = command_line.first().and_then(|arg| Path::new(arg).file_name()?.to_str());
+    let program = command_line
+        .first()
+        .and_then(|arg| Path::new(arg).file_name()?.to_str());
     let starts_container = command_line
         .iter()
         .any(|arg| arg == "run" || arg == "up" || arg == "compose");

@@ -67,13 +67,14 @@ fn pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
         Some(delimiter) => {
             let fields = text.split(delimiter).filter_map(|pair| pair.trim().split_once('='));
             let fields = fields.filter(|(name, _)| is_name(name));
-            fields.map(|(name, value)| {
-                (
-                    name.to_owned(),
-                    Zeroizing::new(value.trim_matches(['\'', '"']).to_owned()),
-                )
-            })
-            .collect()
+            fields
+                .map(|(name, value)| {
+                    (
+                        name.to_owned(),
+                        Zeroizing::new(value.trim_matches(['\'', '"']).to_owned()),
+                    )
+                })
+                .collect()
         }
         None => dotenv::parse(text)
             .unwrap_or_default()

@@ -311,7 +311,7 @@ impl Options {
         let log = Arc::new(Log::begin(&settings.user_file, command_line, apis)?);
 
         let variable = |name: &str| std::env::var_os(name);
-        let roots = Roots::of_this_machine(variable).map_err(|error| local(error.to_string()))?;
+        let roots = Roots::from_system(variable).map_err(|error| local(error.to_string()))?;
         let user_hosts = keys.iter().filter(|key| key.has_user_hosts);
         let user_hosts = user_hosts.flat_map(|key| &key.bound.service.sites).filter_map(|site| {
             let host = site.host.parse().ok()?;
@@ -326,7 +326,7 @@ impl Options {
                 .iter()
                 .map(|HostOverride(host, address)| (host.clone(), *address))
                 .collect(),
-            ..Upstream::of_this_machine(roots.store())
+            ..Upstream::from_system(roots.store())
         };
 
         let threads = ProxyRuntime::start()?;
@@ -359,7 +359,12 @@ impl Options {
             .filter(|option_value| option_value.api == *name)
             .map(|option_value| option_value.value.clone())
             .collect();
-        let bytes = self.bytes.iter().rev().find(|option_value| option_value.api == *name).map(|option_value| option_value.value.0);
+        let bytes = self
+            .bytes
+            .iter()
+            .rev()
+            .find(|option_value| option_value.api == *name)
+            .map(|option_value| option_value.value.0);
         let requests = self
             .requests
             .iter()
@@ -380,7 +385,11 @@ impl Options {
     fn check(&self, keys: &[Key]) -> Result<(), Error> {
         let apis = || keys.iter().map(|key| &key.bound.service);
         let options = self.allow.iter().map(|option_value| ("--allow", &option_value.api));
-        let options = options.chain(self.requests.iter().map(|option_value| ("--requests", &option_value.api)));
+        let options = options.chain(
+            self.requests
+                .iter()
+                .map(|option_value| ("--requests", &option_value.api)),
+        );
         let mut options = options.chain(self.bytes.iter().map(|option_value| ("--bytes", &option_value.api)));
         if let Some((option, name)) = options.find(|(_, name)| apis().all(|api| api.name != **name)) {
             let names: Vec<&str> = apis().map(|api| api.name.as_str()).collect();

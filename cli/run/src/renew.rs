@@ -56,7 +56,7 @@ async fn renew_key(
             _ if confirmed.instant.elapsed() < offline => continue,
             _ => Closed::Offline(format!("no node has answered since {confirmed}")),
         };
-        if !key.bound.is_closed_alike(&closed) {
+        if !key.bound.is_closed_for_same_reason(&closed) {
             let (Closed::Refused(reason) | Closed::Offline(reason)) = &closed;
             tell(&format!(
                 "symbolon closed {} to the command: {reason}. It asks again every {} s",

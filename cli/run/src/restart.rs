@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use crate::child::left::Descendants;
-use crate::child::{OURSELVES, signals};
+use crate::child::{SELF_EXE, signals};
 
 /// How long to wait for the notification of a change after the command has already failed.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -223,7 +223,9 @@ pub(super) async fn run_until_change(
     // Do not restart after a success or a manual stop. Ctrl-C on the command's own terminal does not reach this
     // process.
     let stopped_manually = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
-    let stopped_manually = stopped_manually.iter().any(|signal| i32::from(exit_code) == 128 + *signal as i32);
+    let stopped_manually = stopped_manually
+        .iter()
+        .any(|signal| i32::from(exit_code) == 128 + *signal as i32);
     if exit_code == 0 || stopped_manually || !signals.is_empty() {
         return Ok(outcome(exit_code, false));
     }
@@ -243,7 +245,7 @@ pub(super) async fn run_until_change(
 
 /// Replaces this process with a new instance of this program, with the same arguments.
 pub(super) fn exec_self() -> Result<Infallible, Error> {
-    let error = std::process::Command::new(OURSELVES)
+    let error = std::process::Command::new(SELF_EXE)
         .args(std::env::args_os().skip(1))
         .exec();
     Err(local(format!("cannot restart the command: {error}")))

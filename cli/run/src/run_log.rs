@@ -84,7 +84,10 @@ pub struct Log {
 impl Log {
     /// Begins the log of a new run, and removes the oldest logs.
     pub(crate) fn begin(user_file: &Path, command_line: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
-        let command = command_line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        let command = command_line
+            .iter()
+            .map(|word| word.to_string_lossy().into_owned())
+            .collect();
         let folder = folder(user_file);
         let time_ms = now_ms()?;
         // The names sort by time.
@@ -149,7 +152,10 @@ impl Log {
 
     /// Returns whether the command has called an API.
     pub(crate) fn has_used(&self, api: &str) -> bool {
-        self.used_apis.lock().unwrap_or_else(PoisonError::into_inner).contains(api)
+        self.used_apis
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(api)
     }
 
     fn write(&self, line: &Line) -> io::Result<()> {
@@ -161,7 +167,12 @@ impl Log {
 
     /// Shows the user a message, once for each subject.
     fn print_once(&self, subject: String, text: &str) {
-        if self.shown_subjects.lock().unwrap_or_else(PoisonError::into_inner).insert(subject) {
+        if self
+            .shown_subjects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(subject)
+        {
             tell(text);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use clap::{Args, Subcommand};
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::Record;
-use symbolon_cli_common::session::outside_of_runs;
+use symbolon_cli_common::session::ensure_outside_run;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{brief, now_ms, time};
 
@@ -34,7 +34,7 @@ enum Verb {
 
 /// Prints the logs of earlier runs, and returns the exit code.
 pub fn runs(runs: &Runs, settings: &Settings) -> Result<u8, Error> {
-    outside_of_runs()?;
+    ensure_outside_run()?;
     match &runs.verb {
         None => list(settings)?,
         Some(Verb::Show { run }) => show(run.as_deref(), settings)?,
@@ -120,7 +120,9 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
             refused,
         } => {
             let response = responses.get(number).copied();
-            let status = response.and_then(|(status, ..)| status).map(|status| status.to_string());
+            let status = response
+                .and_then(|(status, ..)| status)
+                .map(|status| status.to_string());
             let record = Record::new()
                 .with("time", format_time(*time_ms))
                 .with("api", api.clone())

@@ -29,7 +29,12 @@ impl IgnoreList {
                 Ok(metadata) if metadata.is_file() && metadata.len() <= CONFIG_BYTES_MAX => {
                     symbolon_settings::text::read(&path)?
                 }
-                Ok(_) => return Err(local(format!("{} is not a regular file, or is too large", path.display()))),
+                Ok(_) => {
+                    return Err(local(format!(
+                        "{} is not a regular file, or is too large",
+                        path.display()
+                    )));
+                }
             };
             symbolon_settings::text::check_line_ends(&text, &path)?;
             for (number, line) in (1..).zip(text.lines()) {

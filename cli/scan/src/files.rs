@@ -89,7 +89,7 @@ pub(super) fn read(
     let repositories = Mutex::new(BTreeSet::from_iter(
         roots
             .iter()
-            .filter(|root| root.is_dir() && history::is_within_one(root))
+            .filter(|root| root.is_dir() && history::is_in_repository(root))
             .cloned(),
     ));
     let should_enter = |entry: &DirEntry| {
@@ -104,9 +104,13 @@ pub(super) fn read(
             }
             return false;
         }
-        let is_generated =
-            || GENERATED_DIRS.iter().any(|name| path.ends_with(name)) || GENERATED_DIR_MARKERS.iter().any(|name| path.join(name).exists());
-        entry.depth() == 0 || !entry.file_type().is_dir() || !(is_generated() || private_paths.iter().any(|private| private == path))
+        let is_generated = || {
+            GENERATED_DIRS.iter().any(|name| path.ends_with(name))
+                || GENERATED_DIR_MARKERS.iter().any(|name| path.join(name).exists())
+        };
+        entry.depth() == 0
+            || !entry.file_type().is_dir()
+            || !(is_generated() || private_paths.iter().any(|private| private == path))
     };
     for root in roots {
         let walk = Mutex::new(

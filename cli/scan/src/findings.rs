@@ -20,7 +20,7 @@ use symbolon_settings::text::shell_word;
 use super::accepted::{self, IgnoreList};
 use super::history::{Commit, Read};
 use super::others_can_read;
-use crate::known_places::{IN_HOMES, IN_PROJECTS};
+use crate::known_places::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
 /// The maximum number of keys that are recorded, and of locations for each key.
 const KEYS_MAX: usize = 10_000;
@@ -242,9 +242,13 @@ impl Findings {
             .map_or_else(|| shell_word(&name), |rest| format!("~/{}", shell_word(rest)));
         Some(match () {
             () if !location.is_unmovable => format!("symbolon import {argument} --move --to FOLDER"),
-            () if is_one_of(&IN_HOMES) || is_one_of(&IN_PROJECTS) => "symbolon mcp import --to FOLDER".to_owned(),
+            () if is_one_of(&MCP_CONFIGS_IN_HOME) || is_one_of(&MCP_CONFIGS_IN_PROJECT) => {
+                "symbolon mcp import --to FOLDER".to_owned()
+            }
             () if is_one_of(&CREDENTIAL_HELPER_FILES) => "let the tool ask symbolon for it: docs/tools.md".to_owned(),
-            () if location.path.parent()?.ends_with(".ssh") => format!("give it a passphrase: ssh-keygen -p -f {argument}"),
+            () if location.path.parent()?.ends_with(".ssh") => {
+                format!("give it a passphrase: ssh-keygen -p -f {argument}")
+            }
             () => return None,
         })
     }
@@ -258,7 +262,10 @@ impl Findings {
             is_spilled,
             ..
         } = finding;
-        let mut places = locations.iter().map(|location| self.location(location)).collect::<Vec<_>>();
+        let mut places = locations
+            .iter()
+            .map(|location| self.location(location))
+            .collect::<Vec<_>>();
         let count = places.len() + omitted;
         places.extend(
             first
@@ -321,7 +328,10 @@ impl Findings {
         };
         let (accepted, mut reported): (Vec<_>, Vec<_>) = state.keys.values().partition(is_accepted);
         reported.sort_by_key(|finding| (finding.locations.is_empty(), finding.locations.first(), &finding.first));
-        let mut rows = reported.iter().map(|finding| self.row(finding, for_people)).collect::<Vec<_>>();
+        let mut rows = reported
+            .iter()
+            .map(|finding| self.row(finding, for_people))
+            .collect::<Vec<_>>();
         // Consecutive findings with the same next step show it once, below the last of them.
         let mut below = String::new();
         for (_, next) in rows.iter_mut().rev() {
@@ -355,7 +365,10 @@ impl Findings {
         if for_people && reported.iter().any(|finding| finding.locations.len() > 1) {
             summary += "; -o yaml lists their locations";
         }
-        if reported.iter().any(|finding| finding.first.is_some() && !finding.is_accepted_in_git) {
+        if reported
+            .iter()
+            .any(|finding| finding.first.is_some() && !finding.is_accepted_in_git)
+        {
             summary += &format!(
                 "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}; -o yaml shows each commit",
                 accepted::FILE

@@ -50,7 +50,7 @@ pub struct Read {
 }
 
 /// Returns whether this directory is inside a git repository.
-pub fn is_within_one(folder: &Path) -> bool {
+pub fn is_in_repository(folder: &Path) -> bool {
     folder.ancestors().any(|ancestor| ancestor.join(".git").exists())
 }
 
@@ -92,7 +92,7 @@ pub fn tracks(file: &Path) -> bool {
 }
 
 /// Returns whether any commit has contained this file.
-pub fn ever_had(file: &Path) -> bool {
+pub fn was_ever_committed(file: &Path) -> bool {
     git_prints_anything(file, &format!("{LOG_COMMAND} -n1"))
 }
 
@@ -101,7 +101,10 @@ pub fn read(folder: &Path, max_commits: u32, take: impl FnMut(&Added)) -> Read {
     let count = max_commits.min(i32::MAX.cast_unsigned());
     read_patches(
         folder,
-        git(folder, &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count} -- .")),
+        git(
+            folder,
+            &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count} -- ."),
+        ),
         take,
     )
 }
@@ -166,7 +169,8 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
         match child.wait()? {
             status if status.success() => parsed,
             status => Err(io::Error::other(
-                fatal_message.join()
+                fatal_message
+                    .join()
                     .ok()
                     .flatten()
                     .unwrap_or(status.to_string())

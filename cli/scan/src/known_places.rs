@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The files in which MCP clients list their servers, relative to a project.
-pub const IN_PROJECTS: [&str; 10] = [
+pub const MCP_CONFIGS_IN_PROJECT: [&str; 10] = [
     ".mcp.json",
     ".cursor/mcp.json",
     ".vscode/mcp.json",
@@ -17,7 +17,7 @@ pub const IN_PROJECTS: [&str; 10] = [
     "opencode.jsonc",
 ];
 /// The files in which MCP clients list their servers, relative to the home directory.
-pub const IN_HOMES: [&str; 19] = [
+pub const MCP_CONFIGS_IN_HOME: [&str; 19] = [
     ".claude.json",
     ".cursor/mcp.json",
     ".config/Code/User/mcp.json",
@@ -59,6 +59,9 @@ const CREDENTIAL_PATHS: &str = "\
 
 /// Returns the known credential files and directories that exist in this home directory.
 pub(super) fn existing_in(home: &Path) -> BTreeSet<PathBuf> {
-    let paths = CREDENTIAL_PATHS.split(' ').chain(IN_HOMES).map(|name| home.join(name));
+    let paths = CREDENTIAL_PATHS
+        .split(' ')
+        .chain(MCP_CONFIGS_IN_HOME)
+        .map(|name| home.join(name));
     paths.filter(|path| path.symlink_metadata().is_ok()).collect()
 }

@@ -55,7 +55,10 @@ pub fn forms(settings: &Settings) -> Result<Forms, Error> {
 /// Scans, prints the findings, and returns the exit code.
 pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     let canonical = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
-    let (current_dir, home) = (canonical(Path::new("."))?, home().and_then(|home| home.canonicalize().ok()));
+    let (current_dir, home) = (
+        canonical(Path::new("."))?,
+        home().and_then(|home| home.canonicalize().ok()),
+    );
     let (input, named_paths): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
     let mut roots = named_paths
         .into_iter()
@@ -69,7 +72,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     let findings = Findings::new(forms(settings)?, current_dir.clone(), home);
     roots.iter().for_each(|root| findings.load_accepted(root));
     if scan.staged {
-        if !history::is_within_one(&current_dir) {
+        if !history::is_in_repository(&current_dir) {
             return Err(local("this directory is not in a git repository").next("leave out --staged"));
         }
         if !current_dir.join(".git").exists() {

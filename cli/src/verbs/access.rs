@@ -77,7 +77,10 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
             return Err(usage("name an agent or a path"));
         };
         if let Some(reason) = blocking_state(agent, "", now_ms) {
-            say(&format!("note: {} is {reason}: nodes deny all its requests", agent.name));
+            say(&format!(
+                "note: {} is {reason}: nodes deny all its requests",
+                agent.name
+            ));
         }
         for suspension in &agent.suspensions {
             say(&format!(
@@ -88,7 +91,11 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         let rules = rules(&set, agent, access.action, None)?;
         let empty_message = format!("no policy lets {} {}", agent.name, access.action.name());
         let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
-        let records: Vec<Record> = rules.iter().filter(|_| permitted).map(|applicable| rule(applicable, &set)).collect();
+        let records: Vec<Record> = rules
+            .iter()
+            .filter(|_| permitted)
+            .map(|applicable| rule(applicable, &set))
+            .collect();
         settings.output.list(&records, &empty_message)?;
         return Ok(DONE);
     };
@@ -222,7 +229,9 @@ fn blocking_state(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<
 fn rule(rule: &Rule, set: &PolicySet) -> Record {
     let condition = match (&rule.policy.note, rule.conditional) {
         (Some(note), _) => note.to_string(),
-        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule.policy) => "depends on approvals".to_owned(),
+        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule.policy) => {
+            "depends on approvals".to_owned()
+        }
         (None, true) => "if its condition holds".to_owned(),
         (None, false) => String::new(),
     };
@@ -266,7 +275,11 @@ fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>
         });
         names.collect::<Vec<_>>()
     };
-    let access = if verdict.is_conditional_access { "depends" } else { "yes" };
+    let access = if verdict.is_conditional_access {
+        "depends"
+    } else {
+        "yes"
+    };
     Record::new()
         .with("name", name)
         .with("access", blocked_reason.unwrap_or(access))
@@ -307,8 +320,14 @@ mod tests {
             verdict(&rules).map(|verdict| verdict.is_conditional_access)
         };
         let (agent, workload) = (1, 2);
-        assert_eq!(is_conditional(agent, &["billing"], "bob", "prod/stripe/key"), Some(true));
-        assert_eq!(is_conditional(workload, &["billing"], "bob", "prod/stripe/key"), Some(false));
+        assert_eq!(
+            is_conditional(agent, &["billing"], "bob", "prod/stripe/key"),
+            Some(true)
+        );
+        assert_eq!(
+            is_conditional(workload, &["billing"], "bob", "prod/stripe/key"),
+            Some(false)
+        );
         assert_eq!(is_conditional(workload, &["billing"], "bob", "test/key"), None);
         assert_eq!(is_conditional(workload, &[], "ada", "test/key"), Some(false));
         assert_eq!(is_conditional(workload, &[], "ada", "prod/root"), None);

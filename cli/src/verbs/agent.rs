@@ -194,7 +194,11 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             let client = connect(settings).await?;
             let response = while_waiting("asking for principals", client.principals()).await?;
             let now_ms = now_ms()?;
-            let records: Vec<Record> = response.principals.iter().map(|principal| principal_record(principal, now_ms)).collect();
+            let records: Vec<Record> = response
+                .principals
+                .iter()
+                .map(|principal| principal_record(principal, now_ms))
+                .collect();
             settings.output.list(&records, "nobody is registered")?;
             Ok(DONE)
         }

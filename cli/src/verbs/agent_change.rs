@@ -13,7 +13,7 @@ use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use super::agent::{check_group, expired, find_agent, submit, note_unused_groups};
+use super::agent::{check_group, expired, find_agent, note_unused_groups, submit};
 use crate::verbs::command::Saving;
 use crate::verbs::identity::Public;
 

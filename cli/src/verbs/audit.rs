@@ -292,7 +292,10 @@ fn verification_record(result: &Audited) -> Record {
 
 /// Returns the nodes of [`selected_nodes`], and the replaced nodes whose saved logs are needed. Warns about the logs of
 /// lost nodes, which are omitted.
-pub(super) async fn current_and_replaced_nodes(client: &Client, node: Option<u16>) -> Result<(Vec<u16>, Vec<u16>), Error> {
+pub(super) async fn current_and_replaced_nodes(
+    client: &Client,
+    node: Option<u16>,
+) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let replaced = audit_saved::replaced_nodes(client)?;
     match node {
         Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),

@@ -137,7 +137,8 @@ const OTHER_ACTIONS: [&str; 16] = [
     "loseNode",
 ];
 
-const NO_MATCH_MESSAGE: &str = "no request matches; symbolon agent list and symbolon list FOLDER show how names are written";
+const NO_MATCH_MESSAGE: &str =
+    "no request matches; symbolon agent list and symbolon list FOLDER show how names are written";
 
 /// The newest entries of one log that match a search. One more entry is kept than is shown, to detect whether there are
 /// more.
@@ -427,7 +428,10 @@ mod tests {
         for agent in ["billing-bot", "spiffe://acme/agent/billing-bot"] {
             assert!(matches_entry(&["--agent", agent], "prod/key"));
         }
-        assert!(matches_entry(&["--agent", "other"], "spiffe://acme/other") && !matches_entry(&["--agent", "bot"], "prod/bot"));
+        assert!(
+            matches_entry(&["--agent", "other"], "spiffe://acme/other")
+                && !matches_entry(&["--agent", "bot"], "prod/bot")
+        );
         assert!(matches_entry(&["--decision", "allowed"], "x") && !matches_entry(&["--decision", "refused"], "x"));
         assert!(matches_entry(&["--action", "read,write"], "x") && !matches_entry(&["--action", "write"], "x"));
     }

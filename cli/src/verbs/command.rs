@@ -109,9 +109,11 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
                     "make it again with --save FILE --force, and submit it in time (--sign-within TIME); \
                      if it has just been made, compare clocks: symbolon doctor",
                 ),
-                Code::Malformed if registration_expiry(&parsed).is_some_and(|end_ms| end_ms <= client.now_ms()) => error
-                    .because("the registration in this command expired before it was submitted")
-                    .next(LATER_EXPIRY_HINT),
+                Code::Malformed if registration_expiry(&parsed).is_some_and(|end_ms| end_ms <= client.now_ms()) => {
+                    error
+                        .because("the registration in this command expired before it was submitted")
+                        .next(LATER_EXPIRY_HINT)
+                }
                 _ => error,
             })?;
             let when = if submission.repeated {
@@ -180,7 +182,9 @@ async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Resul
         _ => return Ok(()),
     };
     match connect(settings).await {
-        Ok(client) => super::operators::check_unreachable(&nodes, &while_waiting("asking every node", client.status()).await),
+        Ok(client) => {
+            super::operators::check_unreachable(&nodes, &while_waiting("asking every node", client.status()).await)
+        }
         Err(_) => Ok(()),
     }
 }
@@ -475,20 +479,30 @@ fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
         }
         Payload::Register(register) => (
             "agent register",
-            format!("{}, owner {:?}, groups {:?}", register.name, register.owner, register.groups),
+            format!(
+                "{}, owner {:?}, groups {:?}",
+                register.name, register.owner, register.groups
+            ),
         ),
         Payload::Invite(invite) => {
             let register = invite.register.clone().unwrap_or_default();
             (
                 "agent invite",
-                format!("{}, owner {:?}, groups {:?}", register.name, register.owner, register.groups),
+                format!(
+                    "{}, owner {:?}, groups {:?}",
+                    register.name, register.owner, register.groups
+                ),
             )
         }
         Payload::Join(join) => ("join", format!("with the key {}", fingerprints([&join.key]).join(""))),
         Payload::Remove(remove) => ("agent remove", hex::encode(&remove.id)),
         Payload::Rekey(rekey) => (
             "agent rekey",
-            format!("{}, keys {}", hex::encode(&rekey.id), fingerprints(&rekey.keys).join(", ")),
+            format!(
+                "{}, keys {}",
+                hex::encode(&rekey.id),
+                fingerprints(&rekey.keys).join(", ")
+            ),
         ),
         Payload::Limit(request) => {
             let limit = super::agent_change::suspension(&request.suspension.clone().unwrap_or_default());
@@ -558,7 +572,10 @@ fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
         text("owner", &change.owner),
         text("purpose", &change.purpose),
         (change.expires_ms != 0).then(|| format!("expires {}", show_ms(change.expires_ms))),
-        change.groups.as_ref().map(|groups| format!("groups {:?}", groups.names)),
+        change
+            .groups
+            .as_ref()
+            .map(|groups| format!("groups {:?}", groups.names)),
         keys,
         change.resume.then(|| "resumed".to_owned()),
     ];
@@ -625,9 +642,15 @@ fn command_record(command: &ParsedCommand, people: bool) -> Record {
             .with("previous", hex::encode(&set.previous))
             .with(
                 "principals",
-                set.operators.iter().map(|operator| hex::encode(&operator.id)).collect::<Vec<_>>(),
+                set.operators
+                    .iter()
+                    .map(|operator| hex::encode(&operator.id))
+                    .collect::<Vec<_>>(),
             )
-            .with("fingerprints", fingerprints(set.operators.iter().map(|operator| &operator.key)))
+            .with(
+                "fingerprints",
+                fingerprints(set.operators.iter().map(|operator| &operator.key)),
+            )
             .with("policy_signatures", set.policy_signatures)
             .with("identity_signatures", set.identity_signatures),
         Payload::Rekey(rekey) => record
@@ -652,7 +675,9 @@ fn command_record(command: &ParsedCommand, people: bool) -> Record {
 
 /// Adds the log index and the other results of a submission to a record.
 fn with_submission(record: Record, submission: &Submitted) -> Record {
-    let record = record.with("log_index", submission.index).with("repeated", submission.repeated);
+    let record = record
+        .with("log_index", submission.index)
+        .with("repeated", submission.repeated);
     // 0 means that this kind of command creates no version.
     if submission.version == 0 {
         record
@@ -693,7 +718,10 @@ mod tests {
                 text: "permit(principal, action, resource);\r\n\u{202e}// harmless\rforbid(principal, action, resource);\n".into(),
             }],
         };
-        let structured = format!("{:?}", command_record(&command(Payload::Policies(policies.clone())), false));
+        let structured = format!(
+            "{:?}",
+            command_record(&command(Payload::Policies(policies.clone())), false)
+        );
         assert!(
             structured.contains("permit(principal, action, resource)"),
             "{structured}"
@@ -735,7 +763,10 @@ mod tests {
             Payload::Change(change),
         ] {
             let output = format!("{:?}", command_record(&command(payload), true));
-            assert!(output.contains(&fingerprint) && output.contains(&"07".repeat(16)), "{output}");
+            assert!(
+                output.contains(&fingerprint) && output.contains(&"07".repeat(16)),
+                "{output}"
+            );
         }
     }
 

@@ -250,7 +250,10 @@ const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10);
 
 /// Waits for SIGINT, SIGTERM or SIGHUP. Restarts a node that exits, as a service manager would, so that users can kill
 /// one and see what happens.
-async fn watch(cluster: &mut Cluster, (interrupt, terminate, hangup): &mut StopSignals) -> Result<Option<Error>, Error> {
+async fn watch(
+    cluster: &mut Cluster,
+    (interrupt, terminate, hangup): &mut StopSignals,
+) -> Result<Option<Error>, Error> {
     let mut restarted: BTreeMap<u16, Instant> = BTreeMap::new();
     let mut poll = tokio::time::interval(Duration::from_millis(500));
     loop {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, colour};
-use symbolon_cli_common::limits::{CLOCK_APART_FAIL, CLOCK_APART_WARN};
+use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, CLOCK_SKEW_WARN};
 use symbolon_cli_common::output::{Format, Record, write_all};
 use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
@@ -218,7 +218,11 @@ async fn policies(client: &Client, lines: &mut CheckResults) {
         let next = "run the symbolon allow in its first line again, with --claim, and delete this file";
         lines.add(Verdict::Warn, "policies", finding, Some(next));
     }
-    let issuers = client.issuers().await.map(|response| response.issuers).unwrap_or_default();
+    let issuers = client
+        .issuers()
+        .await
+        .map(|response| response.issuers)
+        .unwrap_or_default();
     for issuer in issuers.into_iter().filter_map(|issuer| issuer.set) {
         if let Some(events) = forks::missing_outsider_events(&issuer) {
             let finding = format!(
@@ -275,7 +279,11 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
         };
         // An unresponsive node delays the other nodes' answers here.
         let now = now_ms()?;
-        let skew_ms = node_time_ms.map_or(0, |node_time_ms| node_time_ms.saturating_sub(now).max(asked_ms.saturating_sub(node_time_ms)));
+        let skew_ms = node_time_ms.map_or(0, |node_time_ms| {
+            node_time_ms
+                .saturating_sub(now)
+                .max(asked_ms.saturating_sub(node_time_ms))
+        });
         let clock = match node_time_ms {
             Some(_) => format!("clock {skew_ms} ms apart"),
             None => "clock not compared: log time does not advance without a quorum".to_owned(),
@@ -288,7 +296,7 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
                 finding,
                 Some("its connections are not post-quantum: do not use it"),
             );
-        } else if skew_ms > ms(CLOCK_APART_FAIL) {
+        } else if skew_ms > ms(CLOCK_SKEW_FAIL) {
             // The majority of the nodes decides whose clock is wrong.
             let next = match odd.contains_key(&node) {
                 true => format!("set the clock of node {node} (NTP)"),
@@ -302,7 +310,7 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
                 format!("{finding}: {}", status.reason),
                 Some("symbolon status"),
             );
-        } else if skew_ms > ms(CLOCK_APART_WARN) {
+        } else if skew_ms > ms(CLOCK_SKEW_WARN) {
             lines.add(
                 Verdict::Warn,
                 "node",

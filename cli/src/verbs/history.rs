@@ -4,7 +4,7 @@ use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, list_beside, secret_path};
+use symbolon_cli_common::session::{connect, list_folder_hint, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, time};
 use symbolon_crypto::limits::TAG_BYTES;
@@ -31,11 +31,15 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
     let client = connect(settings).await?;
     let metadata = while_waiting("reading", client.metadata(path.as_str())).await;
     let metadata = metadata.map_err(|error| match error.code {
-        Code::NotFound => error.next(list_beside(&path)),
+        Code::NotFound => error.next(list_folder_hint(&path)),
         _ => error,
     })?;
     let (n, now_ms) = (client.roster().n(), now_ms()?);
-    let records: Vec<Record> = metadata.versions.iter().map(|version| version_record(version, n, now_ms)).collect();
+    let records: Vec<Record> = metadata
+        .versions
+        .iter()
+        .map(|version| version_record(version, n, now_ms))
+        .collect();
     settings.output.list(&records, "no versions")?;
     if metadata
         .custom

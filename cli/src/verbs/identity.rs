@@ -84,7 +84,8 @@ impl Public {
             ))
         };
         let hint = "symbolon identity new writes it beside the identity";
-        let parsed: PublicFile = toml::from_str(&text).map_err(|error| invalid(error.message().to_owned()).next(hint))?;
+        let parsed: PublicFile =
+            toml::from_str(&text).map_err(|error| invalid(error.message().to_owned()).next(hint))?;
         let spki = hex::decode(&parsed.key).map_err(|_| invalid("'key' is not hex".to_owned()))?;
         Ok(Self {
             name: SpiffeId::parse(&parsed.name).map_err(|error| invalid(format!("'name': {error}")))?,

@@ -188,16 +188,19 @@ pub(super) fn check_region_spellings(nodes: &[v1::RosterNode]) -> Result<(), Err
             .replace(|letter: char| !letter.is_alphanumeric(), "")
     };
     for (position, node) in nodes.iter().enumerate() {
-        let is_variant =
-            |other: &&v1::RosterNode| other.region != node.region && normalize(&other.region) == normalize(&node.region);
+        let is_variant = |other: &&v1::RosterNode| {
+            other.region != node.region && normalize(&other.region) == normalize(&node.region)
+        };
         if let Some(other) = nodes.iter().take(position).find(is_variant) {
             let (first, second) = (printable(&other.region), printable(&node.region));
-            return Err(usage(format!("the regions '{first}' and '{second}' seem to be the same"))
-                .because(format!(
-                    "node {} names the first, node {} the second",
-                    other.index, node.index
-                ))
-                .next("spell `region` identically in their node.toml, then run symbolon-node prepare again"));
+            return Err(
+                usage(format!("the regions '{first}' and '{second}' seem to be the same"))
+                    .because(format!(
+                        "node {} names the first, node {} the second",
+                        other.index, node.index
+                    ))
+                    .next("spell `region` identically in their node.toml, then run symbolon-node prepare again"),
+            );
         }
     }
     Ok(())

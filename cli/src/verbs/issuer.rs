@@ -153,7 +153,11 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let (name, fetched, saved) = (set.name.clone(), set.fetched, add.saving.is_saved());
     let group_prefix = format!("Group::\"{name}:");
     let policies = while_waiting("asking for the policies", client.policies()).await?;
-    let rights = match policies.sources.iter().any(|source| source.text.contains(&group_prefix)) {
+    let rights = match policies
+        .sources
+        .iter()
+        .any(|source| source.text.contains(&group_prefix))
+    {
         true => "policies say what they may read",
         false => "no policy gives them rights yet",
     };

@@ -17,7 +17,7 @@ use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
 use zeroize::Zeroizing;
 
-use super::agent::{check_group, submit, note_unused_groups};
+use super::agent::{check_group, note_unused_groups, submit};
 use super::command::Saving;
 
 /// The maximum size of an invitation, in bytes.

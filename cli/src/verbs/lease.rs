@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
-use symbolon_accounts::lease::{Holder, Id, Lender, New, SetRole};
+use symbolon_accounts::lease::{Holder, Id, LeaseSession, New, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, Database, database, find};
 use symbolon_cli_common::agree;
@@ -15,7 +15,7 @@ use symbolon_cli_common::session::connect_for_long;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
-use symbolon_gateway::limits::{TERM_S_MAX, TERM_S_MIN};
+use symbolon_gateway::limits::{TTL_S_MAX, TTL_S_MIN};
 use symbolon_gateway::operate::{self, Listed};
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
@@ -122,7 +122,10 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
         Leases::Add(new) => add(&cluster, new).await,
         Leases::Roles => {
             let to_record = |(name, role): (RoleName, Role)| {
-                let gateways = role.gateways.iter().map(|gateway| format!("{} at {}", gateway.name, gateway.url));
+                let gateways = role
+                    .gateways
+                    .iter()
+                    .map(|gateway| format!("{} at {}", gateway.name, gateway.url));
                 Record::new()
                     .with("role", name.to_string())
                     .with("like", role.like)
@@ -146,7 +149,7 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
 /// Runs `lease add`.
 async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     let (name, path, for_s) = (&new.role, new.role.path(), new.term.as_secs());
-    if !(TERM_S_MIN..=TERM_S_MAX).contains(&for_s) {
+    if !(TTL_S_MIN..=TTL_S_MAX).contains(&for_s) {
         return Err(usage("--for is between 30s and 24h").because("a program renews its lease for as long as it runs"));
     }
     let record = database(cluster, &name.database).await.map_err(failed)?;
@@ -178,13 +181,20 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
     let mut users = readers(&cluster.client, &path).await?;
     users.retain(|(kind, _)| *kind != Some(PrincipalKind::Gateway));
     if !users.is_empty() {
-        let names: Vec<&str> = users.iter().take(20).map(|(_, description)| description.as_str()).collect();
+        let names: Vec<&str> = users
+            .iter()
+            .take(20)
+            .map(|(_, description)| description.as_str())
+            .collect();
         let more = if users.len() > names.len() {
             format!("\n  and more: symbolon access --path {path}")
         } else {
             String::new()
         };
-        say(&format!("these can use it immediately:\n  {}{more}", names.join("\n  ")));
+        say(&format!(
+            "these can use it immediately:\n  {}{more}",
+            names.join("\n  ")
+        ));
     }
     if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
         agree::to("Make it?")?;
@@ -204,7 +214,7 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
 
 /// Tests a role with a trial account on the database, and returns warnings.
 async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
-    let mut lender = Lender::log_in(&name.database, record, &record.address)
+    let mut lender = LeaseSession::log_in(&name.database, record, &record.address)
         .await
         .map_err(told)?;
     let new = New {
@@ -217,7 +227,7 @@ async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Databas
         },
         like: &role.like,
         password: &Password::random(),
-        term_s: TERM_S_MIN,
+        term_s: TTL_S_MIN,
         now_s: client.ask_the_time().await / 1000,
         options: role.options(),
     };
@@ -290,7 +300,7 @@ pub(super) async fn drop_remaining_accounts(cluster: &Cluster, name: &str, recor
         );
     }
     let dropping = async {
-        let mut lender = Lender::log_in(name, record, &record.address).await?;
+        let mut lender = LeaseSession::log_in(name, record, &record.address).await?;
         for account in lender.list().await? {
             lender.end(&account.id, None).await?;
             lender.remove(&account.id, 0).await?;
@@ -298,7 +308,7 @@ pub(super) async fn drop_remaining_accounts(cluster: &Cluster, name: &str, recor
         lender.mirror().await
     };
     match while_waiting("dropping the last accounts", dropping).await {
-        Err(trouble) if trouble.is_of_absence() || trouble.is_of_own_login() => {
+        Err(trouble) if trouble.is_unreachable() || trouble.is_manager_login_rejected() => {
             say(&format!(
                 "warning: accounts whose names begin with {}_ may stay: {}",
                 record.user,
@@ -388,9 +398,10 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
         }
     };
     if outcome.is_ok() || !leases.is_empty() {
-        settings
-            .output
-            .list(&Vec::from_iter(leases.into_iter().map(to_record)), "no program has a lease")?;
+        settings.output.list(
+            &Vec::from_iter(leases.into_iter().map(to_record)),
+            "no program has a lease",
+        )?;
     }
     outcome
 }
@@ -398,7 +409,8 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
 /// Revokes the leases that `selector` names by lease id, account name or role.
 async fn revoke(client: &Client, selector: &str) -> Result<(), Error> {
     let role = selector.parse::<RoleName>().ok();
-    let (mut leases, mut outcome) = fetch_leases(client, role.as_ref().map(|role| role.database.as_str()), false).await?;
+    let (mut leases, mut outcome) =
+        fetch_leases(client, role.as_ref().map(|role| role.database.as_str()), false).await?;
     leases.retain(|(_, lease)| match &role {
         Some(role) => lease.role == role.role && lease.left_s > 0,
         None => lease.id == selector || lease.account == selector,

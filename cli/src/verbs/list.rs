@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use symbolon_cli_common::failure::{DONE, Error};
-use symbolon_cli_common::limits::{CLOCK_APART_FAIL, LOOKED_AT_ONCE};
+use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, LIST_CONCURRENCY};
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
@@ -62,7 +62,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         let (records, empty_message) = match list.since {
             Some(since_ms) => {
                 // After an outage, log time lags behind for up to a minute.
-                let since_ms = since_ms.saturating_sub(ms(CLOCK_APART_FAIL));
+                let since_ms = since_ms.saturating_sub(ms(CLOCK_SKEW_FAIL));
                 let written = while_waiting("looking at each secret", written_since(&client, paths, since_ms));
                 (written.await?, "nothing was written since then")
             }
@@ -115,14 +115,17 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
             Err(error) => Err(error),
         }
     });
-    let lookups: Vec<_> = lookups.buffered(LOOKED_AT_ONCE).try_collect().await?;
+    let lookups: Vec<_> = lookups.buffered(LIST_CONCURRENCY).try_collect().await?;
     let denied = lookups.iter().filter(|lookup| lookup.is_none()).count();
     if denied > 0 {
         let secrets = counted(denied, "secret", "secrets");
         say(&format!("warning: {secrets} left out: you may not read their metadata"));
     }
     let of_secret = |(metadata, path): &(symbolon_client::v1::MetadataReply, Path)| {
-        let written = metadata.versions.iter().filter(|version| version.created_ms >= since_ms);
+        let written = metadata
+            .versions
+            .iter()
+            .filter(|version| version.created_ms >= since_ms);
         let record = |version: &symbolon_client::v1::VersionInfo| {
             Record::new()
                 .with("path", path.as_str())

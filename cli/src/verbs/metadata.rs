@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, list_beside, secret_path};
+use symbolon_cli_common::session::{connect, list_folder_hint, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{MetadataChange, v1};
 use symbolon_wire::Code;
@@ -181,7 +181,7 @@ fn change(set: &Set) -> Result<MetadataChange, Error> {
 /// Suggests listing the secret's folder if the error is that the secret does not exist.
 fn with_list_hint(error: Error, path: &Path) -> Error {
     match error.code {
-        Code::NotFound => error.next(list_beside(path)),
+        Code::NotFound => error.next(list_folder_hint(path)),
         _ => error,
     }
 }

@@ -70,7 +70,8 @@ pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
     // A machine that is joining has no identity yet.
     let joins = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
     let result = online(verb, &settings).await;
-    result.map_err(|error| command::save_if_outcome_unknown(error, &settings))
+    result
+        .map_err(|error| command::save_if_outcome_unknown(error, &settings))
         .map_err(|error| {
             if joins {
                 error

@@ -193,7 +193,10 @@ async fn move_nodes(args: &Signed, settings: &Settings) -> Result<u8, Error> {
         moved += 1;
     }
     let elsewhere = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let elsewhere: BTreeSet<u32> = elsewhere.flat_map(|status| &status.moved).map(|moved_node| moved_node.node).collect();
+    let elsewhere: BTreeSet<u32> = elsewhere
+        .flat_map(|status| &status.moved)
+        .map(|moved_node| moved_node.node)
+        .collect();
     if let Some(node) = elsewhere.first().filter(|_| moved == 0) {
         let message = format!("node {node} has moved, and its configuration still names its old address");
         return Err(usage(message).next(CORRECT_ADDRESS_HINT));
@@ -361,7 +364,8 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
     let step = v1::RosterStep::decode(bytes.as_slice()).map_err(|_| {
-        usage(format!("{} does not contain a change of nodes", path.display())).next("symbolon node replace --save writes it")
+        usage(format!("{} does not contain a change of nodes", path.display()))
+            .next("symbolon node replace --save writes it")
     })?;
     let mut change = RosterChange::of(step).map_err(|error| error.because(path.display().to_string()))?;
     let identity: std::sync::Arc<Identity> = identity(settings)?;

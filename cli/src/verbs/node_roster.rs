@@ -4,14 +4,14 @@
 use symbolon_cli_common::agree;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, printable, say};
-use symbolon_cli_common::session::{endpoint, roster_file, went_back};
+use symbolon_cli_common::session::{endpoint, roster_file, roster_rollback};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_wire::roster::Roster;
 
 /// Runs `node accept-roster`.
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
-    let Some((known, shown)) = went_back(settings, &endpoint).await? else {
+    let Some((known, shown)) = roster_rollback(settings, &endpoint).await? else {
         say("the cluster shows no earlier roster than this machine knows: nothing to accept");
         return Ok(DONE);
     };

@@ -161,10 +161,15 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     };
     state.save(&path)?;
     if let Some(outdated) = upgrade::describe_outdated_nodes(&client).await {
-        say(&format!("warning: only changes are reported, once a minute: {outdated}"));
+        say(&format!(
+            "warning: only changes are reported, once a minute: {outdated}"
+        ));
     }
     let mut news = client.news().await;
-    say(&format!("following the audit logs; {} stores the position", path.display()));
+    say(&format!(
+        "following the audit logs; {} stores the position",
+        path.display()
+    ));
     let (mut follower, mut pause) = (
         Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX),
         Duration::ZERO,
@@ -177,7 +182,9 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
                 sleep(SLOW_NODE_TIMEOUT).await;
             }
             Err(Undelivered { error, retry_after, .. }) => {
-                pause = (2 * pause).clamp(Duration::from_secs(1), RETRY_PAUSE_MAX).max(retry_after);
+                pause = (2 * pause)
+                    .clamp(Duration::from_secs(1), RETRY_PAUSE_MAX)
+                    .max(retry_after);
                 say(&format!(
                     "warning: {}; again in {} s",
                     printable(&error.in_one_line()),
@@ -221,7 +228,8 @@ async fn catch_up(
             }
             let leaves = turn.entries.iter().map(|entry| &entry.leaf);
             state.unsent.extend(
-                state.told
+                state
+                    .told
                     .news(leaves.filter(|leaf| leaf.log_time_ms >= state.since_ms.saturating_sub(2_000))),
             );
             state.cursor.clone_from(&follower.cursor);
@@ -339,7 +347,7 @@ async fn install(
     let (state_file, metrics) = match &sandbox {
         Some(_) => notify_files::move_into(&state_folder, state_file, receiver.metrics.as_deref())?,
         None => {
-            if !systemd.is_of_user {
+            if !systemd.is_user_instance {
                 notify_files::move_back(&state_folder, state_file)?;
             }
             (state_file.to_owned(), receiver.metrics.clone())

@@ -8,7 +8,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use symbolon_cli_common::agree;
 use symbolon_cli_common::failure::{DONE, Error, usage};
-use symbolon_cli_common::limits::WOKEN_WITHIN;
+use symbolon_cli_common::limits::RECOVERY_TIMEOUT;
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
@@ -325,14 +325,14 @@ pub(super) async fn wake(client: &Client, command: &v1::Command) -> Result<(), E
         return Err(best_error.unwrap_or_else(|| usage("the roster has no nodes")));
     }
     let since = Instant::now();
-    while since.elapsed() < WOKEN_WITHIN {
+    while since.elapsed() < RECOVERY_TIMEOUT {
         let answers = client.status().await;
         let serves =
             |answer: &Result<v1::StatusReply, Error>| answer.as_ref().is_ok_and(|status| status.state == "serving");
         if answers.iter().filter(|(_, answer)| serves(answer)).count() >= usize::from(client.roster().threshold) {
             break;
         }
-        sleep(WOKEN_WITHIN / 50).await;
+        sleep(RECOVERY_TIMEOUT / 50).await;
     }
     Ok(())
 }
@@ -382,7 +382,11 @@ fn place(operators: &Operators, name: &str) -> Result<usize, Error> {
 
 /// Rejects a new operator whom nodes would reject, before several people sign the change. An operator who only changes
 /// their key keeps their name and id.
-fn check_new_operator(now: &Operators, new: &roster::Operator, replaced: Option<&roster::Operator>) -> Result<(), Error> {
+fn check_new_operator(
+    now: &Operators,
+    new: &roster::Operator,
+    replaced: Option<&roster::Operator>,
+) -> Result<(), Error> {
     let name = &new.name;
     if let Some(replaced) = replaced.filter(|replaced| replaced.name == *name && replaced.id != new.id) {
         let message = format!("this key was made for another operator who is called {name}, too");
@@ -542,7 +546,10 @@ mod tests {
             check_new_operator(&now, &operator("bob", 2), Some(&bob)).is_ok(),
             "a new key of bob's"
         );
-        assert!(check_new_operator(&now, &operator("eve", 3), Some(&bob)).is_ok(), "another person");
+        assert!(
+            check_new_operator(&now, &operator("eve", 3), Some(&bob)).is_ok(),
+            "another person"
+        );
         for (new, expected) in [
             (bob.clone(), "has this key already"),
             (operator("bob", 4), "made for another operator"),

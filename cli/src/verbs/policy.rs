@@ -132,7 +132,9 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 current.version,
                 hex::encode(&current.hash)
             ));
-            settings.output.list(&policy_records(&set), "no policy: everything is denied")?;
+            settings
+                .output
+                .list(&policy_records(&set), "no policy: everything is denied")?;
             Ok(DONE)
         }
     }
@@ -191,8 +193,9 @@ pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
             .iter()
             .any(|source| source.text.contains(['“', '”', '„', '‘', '’']))
         {
-            true => error
-                .because("there are typographic quotes, as word processors write them: names need plain ones, \""),
+            true => {
+                error.because("there are typographic quotes, as word processors write them: names need plain ones, \"")
+            }
             false => error,
         }
     })

@@ -54,7 +54,8 @@ pub(super) fn collect(paths: &[PathBuf]) -> Result<Collected, Error> {
         let text = text::read(&path)?;
         bytes += text.len();
         if bytes > POLICY_BYTES_MAX || sources.len() >= POLICY_SOURCES_MAX {
-            let message = format!("at most {POLICY_SOURCES_MAX} files with {POLICY_BYTES_MAX} bytes together make a set");
+            let message =
+                format!("at most {POLICY_SOURCES_MAX} files with {POLICY_BYTES_MAX} bytes together make a set");
             return Err(Error::new(Code::TooLarge, message).because(format!("{} is past that", path.display())));
         }
         sources.push(Source { name, text });
@@ -135,7 +136,9 @@ fn names(mut policy_files: Vec<PolicyFile>) -> Result<BTreeMap<String, PathBuf>,
         }
         let mut grew = false;
         for policy_file in &mut policy_files {
-            let is_ambiguous = counts.get(&name(policy_file)?.to_lowercase()).is_some_and(|count| *count > 1);
+            let is_ambiguous = counts
+                .get(&name(policy_file)?.to_lowercase())
+                .is_some_and(|count| *count > 1);
             if is_ambiguous && policy_file.parts < policy_file.path.components().count() {
                 policy_file.parts += 1;
                 grew = true;
@@ -145,7 +148,10 @@ fn names(mut policy_files: Vec<PolicyFile>) -> Result<BTreeMap<String, PathBuf>,
             break;
         }
     }
-    policy_files.into_iter().map(|policy_file| Ok((name(&policy_file)?, policy_file.path))).collect()
+    policy_files
+        .into_iter()
+        .map(|policy_file| Ok((name(&policy_file)?, policy_file.path)))
+        .collect()
 }
 
 /// Returns the source name of a policy file.
@@ -158,7 +164,9 @@ fn name(policy_file: &PolicyFile) -> Result<String, Error> {
             _ => None,
         })
         .collect();
-    let name_parts = parts.get(parts.len().saturating_sub(policy_file.parts)..).unwrap_or_default();
+    let name_parts = parts
+        .get(parts.len().saturating_sub(policy_file.parts)..)
+        .unwrap_or_default();
     let name_parts: Option<Vec<&str>> = name_parts.iter().map(|part| part.to_str()).collect();
     let not_text = || {
         usage(format!(

@@ -214,14 +214,15 @@ fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error>
     }
     let pinned = hex::encode(endpoint(settings)?.genesis());
     if receipt_file.genesis != pinned {
-        return Err(
-            Error::new(Code::WrongCluster, format!("{} belongs to another cluster", path.display()))
-                .because(format!(
-                    "its genesis is {}, that in use {pinned}",
-                    symbolon_cli_common::output::printable(&receipt_file.genesis)
-                ))
-                .next("--context NAME, or --endpoint"),
-        );
+        return Err(Error::new(
+            Code::WrongCluster,
+            format!("{} belongs to another cluster", path.display()),
+        )
+        .because(format!(
+            "its genesis is {}, that in use {pinned}",
+            symbolon_cli_common::output::printable(&receipt_file.genesis)
+        ))
+        .next("--context NAME, or --endpoint"));
     }
     Ok(receipt_file.receipts.into_iter().map(Wanted::Receipt).collect())
 }

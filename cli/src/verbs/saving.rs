@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_cli_common::limits::{COLLECT_WITHIN, EXPIRY_SPARE};
+use symbolon_cli_common::limits::{COLLECT_WITHIN, EXPIRY_MARGIN};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, new_file, replace_file};
@@ -50,7 +50,7 @@ impl Saving {
             ))
             .next(format!("--sign-within {most}, or less")));
         }
-        let most = Duration::from_millis(most_ms).saturating_sub(EXPIRY_SPARE);
+        let most = Duration::from_millis(most_ms).saturating_sub(EXPIRY_MARGIN);
         Ok(self.sign_within.unwrap_or(COLLECT_WITHIN).min(most))
     }
 

@@ -16,7 +16,7 @@ use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::names::variable;
 use symbolon_cli_common::output::{Record, say, write_bytes};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{list_beside, secret_path};
+use symbolon_cli_common::session::{list_folder_hint, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{parse_lifetime, ttl_ms};
 use symbolon_cli_common::values::{self, Source};
@@ -24,7 +24,7 @@ use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::{Level, Opened, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_policy::is_deceptive;
-use symbolon_proxy::forms::is_everyday;
+use symbolon_proxy::forms::is_ordinary_text;
 use symbolon_run::bindings::of_folder;
 use symbolon_run::masking::secrets_in;
 use symbolon_settings::text;
@@ -415,7 +415,7 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
 fn json_strings(value: &str) -> Vec<Zeroizing<String>> {
     fn add(value: Value, into: &mut Vec<Zeroizing<String>>) {
         match value {
-            Value::String(text) if !is_everyday(text.as_bytes()) => into.push(Zeroizing::new(text)),
+            Value::String(text) if !is_ordinary_text(text.as_bytes()) => into.push(Zeroizing::new(text)),
             Value::Array(children) => children.into_iter().for_each(|element| add(element, into)),
             Value::Object(all) => all.into_iter().for_each(|(_, element)| add(element, into)),
             _ => {}
@@ -481,7 +481,7 @@ pub(super) fn with_not_found_hint(error: Error, path: &Path) -> Error {
     if error.code != Code::NotFound {
         return error;
     }
-    let list = list_beside(path);
+    let list = list_folder_hint(path);
     error.next(format!(
         "{list}\n\
          symbolon history {path}   (if it is listed: which versions are deleted or expired)"
@@ -576,7 +576,12 @@ mod tests {
             let error = parse_write_path(text).unwrap_err().to_string().to_lowercase();
             assert!(error.contains("sy0402") && !error.contains("hunter2"), "{error}");
         }
-        assert!(parse_write_path("prod/../key").unwrap_err().message.contains("segment 2"));
+        assert!(
+            parse_write_path("prod/../key")
+                .unwrap_err()
+                .message
+                .contains("segment 2")
+        );
     }
 
     #[test]

@@ -69,7 +69,9 @@ pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &S
     let short = settings.output.for_people() && !wide;
     let lost = lost(answers);
     let records = answers.iter().map(|answer| record(answer, lost.contains(&answer.0)));
-    let records: Vec<Record> = records.map(|row| if short { narrow_columns(row) } else { row }).collect();
+    let records: Vec<Record> = records
+        .map(|row| if short { narrow_columns(row) } else { row })
+        .collect();
     settings.output.list(&records, "the roster has no nodes")?;
     for warning in warnings(answers, now_ms()?) {
         say(&format!("warning: {warning}"));
@@ -216,7 +218,11 @@ mod tests {
             failure_margin(4, 5, 3).as_deref(),
             Some("4 of 5 nodes serve: one more may fail")
         );
-        assert_eq!(failure_margin(1, 3, 2), None, "another warning says that nothing can be read");
+        assert_eq!(
+            failure_margin(1, 3, 2),
+            None,
+            "another warning says that nothing can be read"
+        );
     }
 
     #[test]

@@ -45,7 +45,9 @@ fn needs_no_operator(status: &StatusReply) -> bool {
 
 /// Returns the nodes that are configured to need operators, but that their HSM tokens alone can still unseal.
 pub(super) fn token_alone(answers: &[Answer]) -> Vec<String> {
-    let alone = unseal_statuses(answers).into_iter().filter(|(_, keys)| opens_by_token(keys));
+    let alone = unseal_statuses(answers)
+        .into_iter()
+        .filter(|(_, keys)| opens_by_token(keys));
     alone.map(|(node, _)| node.to_string()).collect()
 }
 
@@ -136,7 +138,10 @@ const REKEY_HINT: &str = "make new unseal keys: each operator runs symbolon cere
 /// Returns a warning if the holders of the keys are not the current operators.
 fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<String> {
     let holds = |key: &[u8; 32]| newest.holders.iter().any(|holder| holder.key == key.as_slice());
-    let without = operators.list.iter().filter(|operator| !holds(&operator.key.fingerprint()));
+    let without = operators
+        .list
+        .iter()
+        .filter(|operator| !holds(&operator.key.fingerprint()));
     let without: Vec<&str> = without.map(|operator| operator.name.as_str()).collect();
     let in_force = |key: &[u8]| operators.list.iter().any(|operator| operator.key.fingerprint() == key);
     let former = newest.holders.iter().filter(|holder| !in_force(&holder.key));

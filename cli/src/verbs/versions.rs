@@ -124,7 +124,12 @@ pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8
 }
 
 /// Prints `message` and the log index if the change succeeded, and returns its error otherwise.
-fn report_result(result: Result<Submitted, Error>, path: &Path, message: &str, settings: &Settings) -> Result<u8, Error> {
+fn report_result(
+    result: Result<Submitted, Error>,
+    path: &Path,
+    message: &str,
+    settings: &Settings,
+) -> Result<u8, Error> {
     let result = result.map_err(|error| with_not_found_hint(error, path))?;
     say(message);
     settings.output.one(
@@ -140,7 +145,9 @@ fn confirm_destroy(path: &Path, which: &VersionSelection) -> Result<(), Error> {
     let refusal = |message: &str| usage(message).next(format!("symbolon destroy {path} … --yes"));
     let (input, mut output) = (std::io::stdin(), std::io::stderr());
     if !input.is_terminal() {
-        return Err(refusal("nothing was destroyed: confirmation required, but standard input is not a terminal"));
+        return Err(refusal(
+            "nothing was destroyed: confirmation required, but standard input is not a terminal",
+        ));
     }
     let what = if which.all {
         "all versions".to_owned()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_cli_common::limits::{CLOCK_APART_FAIL, LAG_WARN};
+use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, LAG_WARN};
 use symbolon_cli_common::output::grouped;
 use symbolon_cli_common::times::{brief, ms};
 use symbolon_client::Code;
@@ -133,7 +133,10 @@ fn awaited(reason: &str) -> Vec<u16> {
 fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     let mut warnings = Vec::new();
     for (node, apart) in skewed_clocks(statuses, now_ms) {
-        let status = statuses.iter().find(|(other, _)| *other == node).map(|(_, status)| status);
+        let status = statuses
+            .iter()
+            .find(|(other, _)| *other == node)
+            .map(|(_, status)| status);
         // A degraded node already names its clock as the reason.
         if status.is_some_and(|status| status.state != "degraded") {
             warnings.push(format!("the clock of node {node} is {apart}: set it (NTP)"));
@@ -141,7 +144,7 @@ fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     }
     let ahead = statuses.iter().find(|(_, status)| {
         let ahead_ms = status.log_time_ms.saturating_sub(status.clocks_ms);
-        status.clocks_ms != 0 && ahead_ms > ms(CLOCK_APART_FAIL)
+        status.clocks_ms != 0 && ahead_ms > ms(CLOCK_SKEW_FAIL)
     });
     if let Some((_, status)) = ahead {
         warnings.push(format!(
@@ -166,7 +169,7 @@ pub(super) fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMa
     let Some(median_ms) = times.get(times.len() / 2).copied() else {
         return BTreeMap::new();
     };
-    let odd = reporting.filter(|(_, status)| status.clock_ms.abs_diff(median_ms) > ms(CLOCK_APART_FAIL));
+    let odd = reporting.filter(|(_, status)| status.clock_ms.abs_diff(median_ms) > ms(CLOCK_SKEW_FAIL));
     odd.map(|(node, status)| {
         let way = if status.clock_ms > median_ms { "ahead" } else { "behind" };
         (*node, format!("{} s {way}", status.clock_ms.abs_diff(median_ms) / 1000))
@@ -178,7 +181,11 @@ pub(super) fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMa
 fn mismatch_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
     // A node that is booting has no leader yet.
-    let led: Vec<NodeStatus<'_>> = statuses.iter().copied().filter(|(_, status)| status.leader != 0).collect();
+    let led: Vec<NodeStatus<'_>> = statuses
+        .iter()
+        .copied()
+        .filter(|(_, status)| status.leader != 0)
+        .collect();
     warn_if_different(&led, "leader", |status| status.leader.to_string(), &mut warnings);
     warn_if_different(
         statuses,
@@ -211,7 +218,12 @@ fn mismatch_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
 }
 
 /// Adds a warning if the nodes report different values for the property `what`.
-fn warn_if_different(statuses: &[NodeStatus<'_>], what: &str, value_of: impl Fn(&StatusReply) -> String, warnings: &mut Vec<String>) {
+fn warn_if_different(
+    statuses: &[NodeStatus<'_>],
+    what: &str,
+    value_of: impl Fn(&StatusReply) -> String,
+    warnings: &mut Vec<String>,
+) {
     let Some((_, first)) = statuses.first() else { return };
     if statuses.iter().any(|(_, status)| value_of(status) != value_of(first)) {
         let each: Vec<String> = statuses
@@ -321,7 +333,11 @@ fn next_roster_warning(statuses: &[NodeStatus<'_>]) -> Option<String> {
 
 /// Returns warnings about nodes whose keys a second process has used.
 fn cloned_key_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
-    let copied: BTreeSet<u32> = statuses.iter().flat_map(|(_, status)| &status.copies).copied().collect();
+    let copied: BTreeSet<u32> = statuses
+        .iter()
+        .flat_map(|(_, status)| &status.copies)
+        .copied()
+        .collect();
     let warning = |node: u32| {
         format!(
             "within the last hour, a second process with the keys of node {node} was refused: end it, and find out who copied disk \

@@ -105,7 +105,7 @@ async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Se
     loop {
         let before = watching.position();
         let change = watching.next().await?;
-        if !settings.output.streamed_to_somebody(&record(&change), &line(&change))? {
+        if !settings.output.stream_until_closed(&record(&change), &line(&change))? {
             return Ok(before);
         }
         if let (Some(line), ChangeKind::Put) = (run, change.kind) {

@@ -31,7 +31,7 @@ pub enum Displaced {
 pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<Written, Error> {
     let text = match std::fs::read(user_file) {
         Ok(bytes) => crate::text::decode(&bytes)
-            .ok_or_else(|| crate::text::no_text(user_file))?
+            .ok_or_else(|| crate::text::not_text_error(user_file))?
             .as_str()
             .to_owned(),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),

@@ -65,7 +65,11 @@ impl Variables {
     /// Returns the value of a variable, unless it is empty. Fails if it is not UTF-8.
     pub fn text(&self, name: &str) -> Result<Option<&str>, Error> {
         self.value(name)
-            .map(|value| value.to_str().ok_or_else(|| local(format!("{name} is not valid UTF-8"))))
+            .map(|value| {
+                value
+                    .to_str()
+                    .ok_or_else(|| local(format!("{name} is not valid UTF-8")))
+            })
             .transpose()
     }
 

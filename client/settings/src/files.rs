@@ -29,7 +29,9 @@ pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> Result<(),
 /// Creates a file atomically; fails if it exists.
 pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
     let temporary = write_temporary(path, content, readers)?;
-    temporary.persist_noclobber(path).map_err(|error| file(path, &error.error))?;
+    temporary
+        .persist_noclobber(path)
+        .map_err(|error| file(path, &error.error))?;
     Ok(())
 }
 
@@ -52,7 +54,8 @@ fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<temp
         .permissions(std::fs::Permissions::from_mode(mode))
         .tempfile_in(folder)
         .map_err(to_error)?;
-    temporary.write_all(content)
+    temporary
+        .write_all(content)
         .and_then(|()| temporary.as_file().sync_all())
         .map_err(to_error)?;
     Ok(temporary)

@@ -20,19 +20,18 @@ use crate::files::{Readers, replace_file};
 use crate::settings::Settings;
 
 /// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
-pub fn outside_of_runs(variables: &Variables) -> Result<(), Error> {
+pub fn ensure_outside_run(variables: &Variables) -> Result<(), Error> {
     if !variables.is_set(INSIDE_RUN) {
         return Ok(());
     }
     let error = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
-    Err(error
-        .next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
+    Err(error.next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
 }
 
 /// Returns the address of the selected cluster.
 pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
     let text = settings.endpoint.as_deref().ok_or_else(|| {
-        if let Err(error) = outside_of_runs(&settings.variables) {
+        if let Err(error) = ensure_outside_run(&settings.variables) {
             return error;
         }
         local("no cluster is chosen")
@@ -97,7 +96,9 @@ pub async fn connect(
     let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
     let client = match connecting.await {
         Ok(client) => client,
-        Err(error) if error.code == Code::NotTheNode => return Err(explain_roster_rollback(error, settings, &endpoint).await),
+        Err(error) if error.code == Code::NotTheNode => {
+            return Err(explain_roster_rollback(error, settings, &endpoint).await);
+        }
         Err(error) => return Err(explain_unreachable_dev_cluster(error, settings)),
     };
     let rosters = client.rosters();
@@ -116,13 +117,16 @@ pub async fn connect(
 
 /// Detects a rollback of the roster: returns the cached rosters and the cluster's rosters if the cluster lacks the
 /// newest cached one.
-pub async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
+pub async fn roster_rollback(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
     let cached = cached_roster(&roster_file(settings, endpoint));
     let cached_rosters = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
     let Some(cached_rosters) = cached_rosters.filter(|cached_rosters| !cached_rosters.steps().is_empty()) else {
         return Ok(None);
     };
-    let roster_hosts = cached_rosters.all().flat_map(|roster| &roster.nodes).map(|node| &node.address);
+    let roster_hosts = cached_rosters
+        .all()
+        .flat_map(|roster| &roster.nodes)
+        .map(|node| &node.address);
     let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(roster_hosts).collect();
     let all_hosts = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
     let (newest, options) = (cached_rosters.newest(), options(settings, None));
@@ -131,13 +135,16 @@ pub async fn went_back(settings: &Settings, endpoint: &Endpoint) -> Result<Optio
         Ok(cluster_rosters) => cluster_rosters,
         Err(_) => later_rosters(&all_hosts, None, &options).await?,
     };
-    Ok(cluster_rosters.of_hash(&newest.hash).is_none().then_some((cached_rosters, cluster_rosters)))
+    Ok(cluster_rosters
+        .of_hash(&newest.hash)
+        .is_none()
+        .then_some((cached_rosters, cluster_rosters)))
 }
 
 /// Replaces the error about nodes that fail to prove their identity with a clearer one, if the cause is that the
 /// cluster shows an earlier roster.
 async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
-    let Ok(Some((cached_rosters, cluster_rosters))) = went_back(settings, endpoint).await else {
+    let Ok(Some((cached_rosters, cluster_rosters))) = roster_rollback(settings, endpoint).await else {
         return error;
     };
     Error::new(

@@ -160,7 +160,8 @@ impl Settings {
         let user_file = config.unwrap_or_else(|| places.user_file.clone());
         let mut files = Vec::new();
         let project_path = find_project(&places.folder);
-        let project: ProjectFile<Format> = read(project_path.as_deref(), &mut files, false).map_err(add_project_file_hint)?;
+        let project: ProjectFile<Format> =
+            read(project_path.as_deref(), &mut files, false).map_err(add_project_file_hint)?;
         let user: ConfigFile<Format, Api> = read(Some(&user_file), &mut files, user_file_is_required)?;
         let system: ConfigFile<Format, Api> = read(Some(&places.system_file), &mut files, false)?;
 
@@ -203,9 +204,18 @@ impl Settings {
         let context_identities = contexts
             .into_iter()
             .flat_map(|(config, path)| identities(config, path, variables));
-        private.extend(identity.iter().cloned().chain(context_identities).map(dev_directory_or_identity));
+        private.extend(
+            identity
+                .iter()
+                .cloned()
+                .chain(context_identities)
+                .map(dev_directory_or_identity),
+        );
         let timeout_text = project.timeout.or(user.timeout).or(system.timeout);
-        let timeout = match (override_or_variable(overrides.timeout, || timeout_variable(variables))?, timeout_text) {
+        let timeout = match (
+            override_or_variable(overrides.timeout, || timeout_variable(variables))?,
+            timeout_text,
+        ) {
             (Some(timeout), _) => timeout,
             (None, Some(text)) => parse_duration(&text).map_err(|error| local(format!("timeout: {error}")))?,
             (None, None) => TIMEOUT,
@@ -239,7 +249,10 @@ fn timeout_variable(variables: &Variables) -> Result<Option<Duration>, Error> {
 }
 
 /// Returns the override, or else the value of the variable. If there is an override, an invalid variable is ignored.
-fn override_or_variable<T>(override_value: Option<T>, variable: impl FnOnce() -> Result<Option<T>, Error>) -> Result<Option<T>, Error> {
+fn override_or_variable<T>(
+    override_value: Option<T>,
+    variable: impl FnOnce() -> Result<Option<T>, Error>,
+) -> Result<Option<T>, Error> {
     match override_value {
         Some(override_value) => Ok(Some(override_value)),
         None => variable(),
@@ -333,7 +346,7 @@ pub fn read<T: Default + DeserializeOwned>(
         )));
     }
     files.push(path.to_path_buf());
-    let text = text::decode(&bytes).ok_or_else(|| text::no_text(path))?;
+    let text = text::decode(&bytes).ok_or_else(|| text::not_text_error(path))?;
     toml::from_str(&text).map_err(|error| {
         let message = format!("{} cannot be used: {}", path.display(), error.message());
         let line = error

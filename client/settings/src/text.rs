@@ -16,7 +16,7 @@ pub fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     decode(&bytes)
         .map(|text| text.as_str().to_owned())
-        .ok_or_else(|| no_text(path))
+        .ok_or_else(|| not_text_error(path))
 }
 
 /// Fails if lines end with a carriage return alone. They would be read as one line, which may be a comment.
@@ -31,13 +31,15 @@ pub fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
 }
 
 /// Returns the error for a file that is not text.
-pub fn no_text(path: &Path) -> Error {
+pub fn not_text_error(path: &Path) -> Error {
     local(format!("{} is not text in UTF-8 or UTF-16", path.display())).next("save it as UTF-8")
 }
 
 /// Returns whether the bytes begin with a byte-order mark, as Windows editors write it.
 pub fn has_mark(bytes: &[u8]) -> bool {
-    [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM].iter().any(|mark| bytes.starts_with(mark))
+    [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM]
+        .iter()
+        .any(|mark| bytes.starts_with(mark))
 }
 
 /// Decodes UTF-8 or UTF-16 text, without its byte-order mark. The text may hold a secret, so it is wiped when dropped.
@@ -64,7 +66,10 @@ pub fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
 pub fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
     let units = || [0xfeff].into_iter().chain(text.encode_utf16());
     Zeroizing::new(
-        match [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM].into_iter().find(|mark| bytes.starts_with(mark)) {
+        match [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM]
+            .into_iter()
+            .find(|mark| bytes.starts_with(mark))
+        {
             Some(UTF16_LE_BOM) => units().flat_map(u16::to_le_bytes).collect(),
             Some(UTF16_BE_BOM) => units().flat_map(u16::to_be_bytes).collect(),
             mark => [mark.unwrap_or_default(), text.as_bytes()].concat(),

@@ -76,7 +76,8 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
     };
     let (mut leaves, mut hashes) = (create(LEAVES_FILE)?, create(HASHES_FILE)?);
     let fetched_log = walk(client, node, |leaf, hash| {
-        write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf)).map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;
+        write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf))
+            .map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;
         hashes
             .write_all(hash)
             .map_err(|error| io_error(&dir.join(HASHES_FILE), &error))
@@ -84,7 +85,8 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
     .await?;
     let mut boots = create(BOOTS_FILE)?;
     for statement in &fetched_log.first.statements {
-        write_framed(&mut boots, &statement.encode_to_vec()).map_err(|error| io_error(&dir.join(BOOTS_FILE), &error))?;
+        write_framed(&mut boots, &statement.encode_to_vec())
+            .map_err(|error| io_error(&dir.join(BOOTS_FILE), &error))?;
     }
     for (name, file) in [(LEAVES_FILE, leaves), (HASHES_FILE, hashes), (BOOTS_FILE, boots)] {
         let synced = file
@@ -125,7 +127,9 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
     }
     let roster = read_limited(&dir.join(GENESIS_ROSTER_FILE), ROSTER_BYTES_MAX)?;
     let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|defect| match defect {
-        RosterError::NotCanonical => damaged_export_error(&dir.join(GENESIS_ROSTER_FILE), &ErrorKind::InvalidData.into()),
+        RosterError::NotCanonical => {
+            damaged_export_error(&dir.join(GENESIS_ROSTER_FILE), &ErrorKind::InvalidData.into())
+        }
         defect => Error::new(Code::NotTheNode, format!("{GENESIS_ROSTER_FILE}: {defect}")),
     })?;
     let cluster = roster.cluster;
@@ -156,12 +160,15 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
 
     let path = dir.join(LEAVES_FILE);
     let mut leaves = open(&path)?;
-    while let Some(leaf) = read_framed(&mut leaves, LEAF_BYTES_MAX).map_err(|error| damaged_export_error(&path, &error))? {
+    while let Some(leaf) =
+        read_framed(&mut leaves, LEAF_BYTES_MAX).map_err(|error| damaged_export_error(&path, &error))?
+    {
         let index = verifier.size();
         if index >= checkpoint.size() {
             return Err(to_error(Defect::Changed { index }));
         }
-        let expected = read_array::<32>(&mut hashes).map_err(|error| damaged_export_error(&dir.join(HASHES_FILE), &error))?;
+        let expected =
+            read_array::<32>(&mut hashes).map_err(|error| damaged_export_error(&dir.join(HASHES_FILE), &error))?;
         if let (true, Some(hash)) = (leaf.is_empty(), expected) {
             verifier.push_hash(hash);
             continue;
@@ -197,9 +204,14 @@ fn read_rosters(path: &Path, genesis: Roster) -> Result<Rosters, Error> {
     }
     let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{LATER_ROSTERS_FILE}: {reason}"));
     let mut file = open(path)?;
-    while let Some(bytes) = read_framed(&mut file, RESPONSE_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))? {
-        let step = v1::RosterStep::decode(bytes).map_err(|_| damaged_export_error(path, &ErrorKind::InvalidData.into()))?;
-        rosters.follow(&step, &AwsLc).map_err(|error| invalid(error.to_string()))?;
+    while let Some(bytes) =
+        read_framed(&mut file, RESPONSE_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))?
+    {
+        let step =
+            v1::RosterStep::decode(bytes).map_err(|_| damaged_export_error(path, &ErrorKind::InvalidData.into()))?;
+        rosters
+            .follow(&step, &AwsLc)
+            .map_err(|error| invalid(error.to_string()))?;
     }
     Ok(rosters)
 }
@@ -209,7 +221,9 @@ fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error>
     let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{BOOTS_FILE}: {reason}"));
     let mut file = open(path)?;
     let (mut node, mut boots) = (None, Vec::new());
-    while let Some(bytes) = read_framed(&mut file, BOOT_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))? {
+    while let Some(bytes) =
+        read_framed(&mut file, BOOT_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))?
+    {
         let statement = v1::BootKeys::decode(bytes).map_err(|_| invalid("a statement does not parse".to_owned()))?;
         let index =
             u16::try_from(statement.node).map_err(|_| invalid(format!("there is no node {}", statement.node)))?;

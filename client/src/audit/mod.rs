@@ -272,7 +272,9 @@ impl Verifier {
 /// # Errors
 /// [`Code::AuditBroken`], with the first bad entry if it is known; the node's own errors.
 pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
-    walk(client, node, |_, _| Ok(())).await.map(|fetched_log| fetched_log.audited)
+    walk(client, node, |_, _| Ok(()))
+        .await
+        .map(|fetched_log| fetched_log.audited)
 }
 
 /// Returns the size of a log's anchor if t nodes agree on it, and every root that the log's node has signed, by size,

@@ -99,7 +99,8 @@ impl SignedReply {
         }
         let client_key = decode_hash("receipt.client_key", &self.client_key)?;
         let request_hash = decode_hash("receipt.request_hash", &self.request_hash)?;
-        reply::verify_saved_reply(&boot, &decoded, &client_key, &request_hash).ok_or(BadProof::Receipt("the node did not sign it"))
+        reply::verify_saved_reply(&boot, &decoded, &client_key, &request_hash)
+            .ok_or(BadProof::Receipt("the node did not sign it"))
     }
 }
 
@@ -286,10 +287,11 @@ pub fn verify_proofs(file: &ProofFile, genesis: &Hash) -> Result<Vec<Proven>, Ba
             found: file.proofs.len(),
         });
     }
-    let rosters = Rosters::known(decode_hex("roster", &file.roster)?, genesis, &AwsLc).map_err(|error| match error {
-        BadStep::Roster(error) => BadProof::Roster(error),
-        _ => BadProof::Field { field: "roster" },
-    })?;
+    let rosters =
+        Rosters::known(decode_hex("roster", &file.roster)?, genesis, &AwsLc).map_err(|error| match error {
+            BadStep::Roster(error) => BadProof::Roster(error),
+            _ => BadProof::Field { field: "roster" },
+        })?;
     file.proofs.iter().map(|proof| verify_under(proof, &rosters)).collect()
 }
 

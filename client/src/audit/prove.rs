@@ -81,7 +81,9 @@ impl ProofDemand<'_> {
         loop {
             let anchor = anchor_of(self.client, self.node).await?;
             // With 0, the node would only return the entry, and would not hurry to anchor it.
-            let response = self.request_proof(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size)).await;
+            let response = self
+                .request_proof(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size))
+                .await;
             let reply = response.map_err(|error| self.explain_denial(error))?;
             if let Ok(hash) = Hash::try_from(reply.archived.as_ref()) {
                 return Err(self.archived_entry_error(&hash));
@@ -188,7 +190,8 @@ impl ProofDemand<'_> {
     /// client, and now denies it, it has replaced the entry.
     fn explain_denial(&self, error: Error) -> Error {
         let is_own_receipt = |receipt: &&SignedReply| {
-            receipt.client_key == hex::encode(self.client.identity().fingerprint()) && self.verify_receipt(receipt).is_ok()
+            receipt.client_key == hex::encode(self.client.identity().fingerprint())
+                && self.verify_receipt(receipt).is_ok()
         };
         match self.receipt.filter(is_own_receipt) {
             Some(receipt) if error.code == Code::Denied => self.blame_node(format!(
@@ -344,7 +347,13 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
 }
 
 /// Returns whether the node signed its statement about the anchor, and the log's own node signed the note.
-fn is_anchor_reply_signed(rosters: &Rosters, log: u16, node: u16, reply: &v1::AnchorReply, checkpoint: &Checkpoint) -> bool {
+fn is_anchor_reply_signed(
+    rosters: &Rosters,
+    log: u16,
+    node: u16,
+    reply: &v1::AnchorReply,
+    checkpoint: &Checkpoint,
+) -> bool {
     let verify_boot = |statement: &v1::BootKeys| {
         let boot_node = u16::try_from(statement.node).ok()?;
         Boot::verify_under(rosters, boot_node, statement).ok()

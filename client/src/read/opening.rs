@@ -55,7 +55,12 @@ impl ReadOperation<'_> {
             matches_record.then_some((parts, dealing))
         });
         let Some((parts, dealing)) = parsed else {
-            self.accuse(collected.replies.get(sender).map(|reply| reply.blame(Misdeed::WrongBody)));
+            self.accuse(
+                collected
+                    .replies
+                    .get(sender)
+                    .map(|reply| reply.blame(Misdeed::WrongBody)),
+            );
             return Ok(Step::Again);
         };
         if self.request.version != 0 && body.version != self.request.version {
@@ -67,7 +72,10 @@ impl ReadOperation<'_> {
             error.culprits = liars.map(|reply| reply.blame(Misdeed::NotAnAnswer)).collect();
             return Err(error);
         }
-        let agreed: Vec<&Reply> = members.iter().filter_map(|place| collected.replies.get(*place)).collect();
+        let agreed: Vec<&Reply> = members
+            .iter()
+            .filter_map(|place| collected.replies.get(*place))
+            .collect();
         // More nodes may confirm the value than are needed to open it.
         let needed_replies = agreed.iter().take(usize::from(shared.sharing.t()));
         // A node that has replaced another holds earlier fragments at the replaced node's point.
@@ -76,7 +84,12 @@ impl ReadOperation<'_> {
         let fragments: Vec<(u16, &Fragment)> = needed_replies
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
             .collect();
-        let same_record = || collected.replies.iter().filter(|reply| reply.record_hash == record_hash);
+        let same_record = || {
+            collected
+                .replies
+                .iter()
+                .filter(|reply| reply.record_hash == record_hash)
+        };
         let offered: Vec<_> = same_record()
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
             .collect();
@@ -139,7 +152,13 @@ impl ReadOperation<'_> {
     }
 
     /// Removes the replies with wrong fragments. The body is valid, so it moves to a reply that still counts.
-    fn drop_wrong_fragments(&mut self, collected: &mut CollectedReplies, sender: usize, body: v1::StoredVersion, wrong: &[u16]) {
+    fn drop_wrong_fragments(
+        &mut self,
+        collected: &mut CollectedReplies,
+        sender: usize,
+        body: v1::StoredVersion,
+        wrong: &[u16],
+    ) {
         let record_hash = collected.replies.get(sender).map(|reply| reply.record_hash);
         collected.replies.retain(|reply| !wrong.contains(&reply.node));
         if let Some(keeper) = collected

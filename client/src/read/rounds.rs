@@ -1,7 +1,7 @@
 //! One round of a read: which node to ask when, which answers to keep, when to stop.
 
 use super::opening::Step;
-use super::{RoundResult, ReadOperation, Requests, Target};
+use super::{ReadOperation, Requests, RoundResult, Target};
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
 use crate::limits::REPORT_WITHIN;
@@ -29,7 +29,10 @@ pub(super) struct CollectedReplies {
 impl ReadOperation<'_> {
     pub(super) async fn round(&mut self, min_index: u64) -> Result<RoundResult, Error> {
         let requests = self.requests(min_index);
-        let mut round = Round::new(self.client.ranked_nodes(&self.excluded), &self.client.hedge_delays.reads);
+        let mut round = Round::new(
+            self.client.ranked_nodes(&self.excluded),
+            &self.client.hedge_delays.reads,
+        );
         let mut collected = CollectedReplies {
             replies: Vec::with_capacity(self.client.threshold()),
             ..CollectedReplies::default()
@@ -73,7 +76,13 @@ impl ReadOperation<'_> {
     }
 
     /// Asks the next node, if one is left.
-    fn ask(&self, round: &mut Round<'_, Reply>, requests: &Requests, collected: &mut CollectedReplies, body: bool) -> bool {
+    fn ask(
+        &self,
+        round: &mut Round<'_, Reply>,
+        requests: &Requests,
+        collected: &mut CollectedReplies,
+        body: bool,
+    ) -> bool {
         let within = self.client.net.options.request_timeout;
         round.ask(|node| {
             if body {
@@ -118,7 +127,9 @@ impl ReadOperation<'_> {
                 Agreement::Agreed(members) => match self.open(collected, &members)? {
                     Step::Opened(opened) => return Ok(Some(RoundResult::Opened(opened))),
                     Step::Again => {}
-                    Step::Doubt(_) if self.ask(round, requests, collected, false) || round.has_pending() => return Ok(None),
+                    Step::Doubt(_) if self.ask(round, requests, collected, false) || round.has_pending() => {
+                        return Ok(None);
+                    }
                     Step::Doubt(nodes) => return Err(self.undecidable_fragments_error(&nodes)),
                     Step::NoBody => return self.ask_for_body(round, requests, collected, &members),
                 },
@@ -143,7 +154,8 @@ impl ReadOperation<'_> {
                     let needed = collected.replies.iter().map(|reply| self.needed(reply.epoch)).max();
                     let needed = needed.unwrap_or_else(|| self.client.threshold());
                     let expected = collected.replies.len() + round.pending();
-                    let body = collected.body_due.is_empty() && collected.replies.iter().all(|reply| reply.body.is_none());
+                    let body =
+                        collected.body_due.is_empty() && collected.replies.iter().all(|reply| reply.body.is_none());
                     if expected < needed && self.ask(round, requests, collected, body) {
                         return Ok(None);
                     }

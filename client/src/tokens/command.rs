@@ -37,7 +37,8 @@ impl Tokens for Command {
             command.args(["-c", &self.0]).env(AUDIENCE_VARIABLE, wanted.audience);
             command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
             let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
-            let output = output.map_err(|_| failed(format!("it did not exit within {} s", COMMAND_TIMEOUT.as_secs())))?;
+            let output =
+                output.map_err(|_| failed(format!("it did not exit within {} s", COMMAND_TIMEOUT.as_secs())))?;
             let output = output.map_err(|error| failed(error.to_string()))?;
             let printed = String::from_utf8_lossy(&output.stdout);
             match output.status.success() && !printed.trim().is_empty() {

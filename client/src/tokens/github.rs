@@ -83,7 +83,9 @@ impl Tokens for Github {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         Box::pin(async move {
             let mut last = self.last.lock().await;
-            let is_reusable = |cached: &&CachedToken| cached.audience == wanted.audience && cached.fetched_at.elapsed() < TOKEN_REUSE_TIME;
+            let is_reusable = |cached: &&CachedToken| {
+                cached.audience == wanted.audience && cached.fetched_at.elapsed() < TOKEN_REUSE_TIME
+            };
             if let Some(cached) = last.as_ref().filter(is_reusable) {
                 return Ok(PlatformToken::new(cached.token.expose()));
             }

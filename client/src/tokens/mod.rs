@@ -58,7 +58,12 @@ pub trait Tokens: Send + Sync + fmt::Debug + 'static {
 
 /// The variables that hold OIDC tokens or allow fetching them, in addition to `SYMBOLON_TOKEN_1` and so on. Programs
 /// that must not log in must not get them.
-pub const VARIABLES: [&str; 4] = [github::URL_VARIABLE, github::TOKEN_VARIABLE, command::COMMAND_VARIABLE, given::FOLDER_VARIABLE];
+pub const VARIABLES: [&str; 4] = [
+    github::URL_VARIABLE,
+    github::TOKEN_VARIABLE,
+    command::COMMAND_VARIABLE,
+    given::FOLDER_VARIABLE,
+];
 
 /// Returns whether this environment variable gives access to an OIDC token.
 #[must_use]

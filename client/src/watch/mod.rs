@@ -260,8 +260,13 @@ impl Watch {
         }
         if self.advanced_at.elapsed() >= WATCH_STALLED_AFTER {
             if let Some((index, _)) = self.disagreement {
-                let stalled_error = Error::new(Code::NotFresh, format!("cannot {}: nodes do not agree", self.operation));
-                let stalled_error = self.tally.differing(index).into_iter().fold(stalled_error, Error::because);
+                let stalled_error =
+                    Error::new(Code::NotFresh, format!("cannot {}: nodes do not agree", self.operation));
+                let stalled_error = self
+                    .tally
+                    .differing(index)
+                    .into_iter()
+                    .fold(stalled_error, Error::because);
                 return Err(stalled_error.next("symbolon status"));
             }
             let answered = self.nodes.len() - failures.len();
@@ -278,7 +283,11 @@ impl Watch {
             self.disagreement = None;
             self.restart_requests();
         }
-        let wait = if self.answer_immediately { Duration::ZERO } else { WATCH_WAIT };
+        let wait = if self.answer_immediately {
+            Duration::ZERO
+        } else {
+            WATCH_WAIT
+        };
         let within = WATCH_WAIT + self.inner.net.options.request_timeout;
         for state in &mut self.nodes {
             let index = state.node.index;
@@ -304,7 +313,9 @@ impl Watch {
     /// Cancels the pending requests, so that all nodes are asked again and answer immediately.
     fn restart_requests(&mut self) {
         self.polls = JoinSet::new();
-        self.nodes.iter_mut().for_each(|state| state.has_pending_request = false);
+        self.nodes
+            .iter_mut()
+            .for_each(|state| state.has_pending_request = false);
         self.answer_immediately = true;
     }
 
@@ -375,7 +386,9 @@ fn too_far_behind(operation: &str, position: u64, current_position: u64) -> Erro
         Code::TooFarBehind,
         format!("cannot {operation} from position {position} on: the nodes do not remember that far back"),
     )
-    .next(format!("read everything again, then watch from position {current_position}"))
+    .next(format!(
+        "read everything again, then watch from position {current_position}"
+    ))
 }
 
 impl std::fmt::Debug for Watch {

@@ -71,7 +71,9 @@ impl Tally {
 
     /// Drops reports that are not settled, so that the nodes can be asked again.
     pub(crate) fn discard_unsettled(&mut self) {
-        self.reports.values_mut().for_each(|report| *report = NodeReport::default());
+        self.reports
+            .values_mut()
+            .for_each(|report| *report = NodeReport::default());
     }
 
     /// Records a node's answer about changes at `target` after `after`.
@@ -85,7 +87,9 @@ impl Tally {
         after: u64,
         reply: v1::WatchReply,
     ) -> Result<(), Misdeed> {
-        let is_ascending = reply.changes.is_sorted_by(|change, next| change.log_index < next.log_index);
+        let is_ascending = reply
+            .changes
+            .is_sorted_by(|change, next| change.log_index < next.log_index);
         let is_valid = |change: &v1::Change| {
             change.log_index > after
                 && change.log_index <= reply.upto
@@ -102,7 +106,9 @@ impl Tally {
             && let Some(report) = self.reports.get_mut(&node)
         {
             let new_changes = reply.changes.into_iter().map(|change| (change.log_index, change));
-            report.changes.extend(new_changes.filter(|(index, _)| *index > self.position));
+            report
+                .changes
+                .extend(new_changes.filter(|(index, _)| *index > self.position));
             report.covered = report.covered.max(reply.upto);
         }
         Ok(())
@@ -115,7 +121,11 @@ impl Tally {
             if upto <= self.position {
                 return Step::Wait;
             }
-            let first = self.reports.values().filter_map(|report| report.changes.keys().next()).min();
+            let first = self
+                .reports
+                .values()
+                .filter_map(|report| report.changes.keys().next())
+                .min();
             let Some(index) = first.copied().filter(|index| *index <= upto) else {
                 self.settle(upto);
                 return Step::Wait;
@@ -144,7 +154,9 @@ impl Tally {
     fn agreed(&self, index: u64) -> Option<Option<v1::Change>> {
         let reporters = self.reports.values().filter(|report| report.covered >= index);
         let reported_changes: Vec<Option<&v1::Change>> = reporters.map(|report| report.changes.get(&index)).collect();
-        let has_quorum = |candidate: &&Option<&v1::Change>| reported_changes.iter().filter(|other| other == candidate).count() >= self.threshold;
+        let has_quorum = |candidate: &&Option<&v1::Change>| {
+            reported_changes.iter().filter(|other| other == candidate).count() >= self.threshold
+        };
         reported_changes.iter().find(has_quorum).map(|change| change.cloned())
     }
 
@@ -164,7 +176,8 @@ impl Tally {
                 Some(change) => (*node, format!("a change at {}", crate::error::sanitize(&change.path))),
             })
             .collect();
-        reported_changes.into_iter()
+        reported_changes
+            .into_iter()
             .map(|(node, description)| format!("node {node} reports {description} at log index {index}"))
             .collect()
     }

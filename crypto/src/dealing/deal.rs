@@ -120,7 +120,9 @@ pub fn deal(
     check_session(write, sharing, session)?;
     let content_type_len = write.content_type.len();
     if content_type_len > CONTENT_TYPE_BYTES_MAX {
-        return Err(DealError::ContentTypeTooLong { found: content_type_len });
+        return Err(DealError::ContentTypeTooLong {
+            found: content_type_len,
+        });
     }
     let seed = hedge.value_seed(rng, value, write.tenant, write.secret, write.version);
     let binding = Binding::new(write, sharing, seed.write_nonce());

@@ -114,7 +114,9 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
     let table = LagrangeTable::new(&sharing);
     let t = usize::from(case.t);
     let first = dealing.unlock(&table, &points[..t]).map_err(error_name)?;
-    let last = dealing.unlock(&table, &points[points.len() - t..]).map_err(error_name)?;
+    let last = dealing
+        .unlock(&table, &points[points.len() - t..])
+        .map_err(error_name)?;
     assert!(first.expose().ct_eq(last.expose()));
     Ok(first.open(&Portable).map_err(error_name)?.expose().to_vec())
 }

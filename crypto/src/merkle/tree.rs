@@ -72,7 +72,10 @@ impl NodeReader for Tree {
 
     fn node(&self, level: u8, index: u64) -> Result<Hash, MissingNode> {
         let position = usize::try_from(index).ok();
-        let hash = self.levels.get(usize::from(level)).and_then(|nodes| nodes.get(position?));
+        let hash = self
+            .levels
+            .get(usize::from(level))
+            .and_then(|nodes| nodes.get(position?));
         hash.copied().ok_or(MissingNode { level, index })
     }
 }

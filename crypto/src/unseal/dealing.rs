@@ -78,7 +78,8 @@ impl Dealing {
         let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * *nonce));
         let first = polynomial.coefficients().first().copied().map(Zeroizing::new);
         let first = first.unwrap_or_default();
-        let proof_challenge = knowledge_challenge(ceremony, dealer, commitments.first().unwrap_or(&[0; 33]), &nonce_point);
+        let proof_challenge =
+            knowledge_challenge(ceremony, dealer, commitments.first().unwrap_or(&[0; 33]), &nonce_point);
         let mut sealed = Vec::with_capacity(holders.len());
         for (place, holder) in (1..).zip(holders) {
             let ephemeral = draw(rng);

@@ -143,7 +143,8 @@ impl Part {
             ProjectivePoint::GENERATOR * response - public * proof_challenge,
             node.point * response - point * proof_challenge,
         ];
-        let is_valid = part_challenge(node, public_share, &value, &nonce_points.map(|point| to_bytes(&point))) == proof_challenge;
+        let is_valid =
+            part_challenge(node, public_share, &value, &nonce_points.map(|point| to_bytes(&point))) == proof_challenge;
         #[cfg(feature = "sabotage")]
         let is_valid = is_valid || symbolon_sabotage::Bug::PartUnchecked.on();
         is_valid.then_some(Self { value, proof }).ok_or(WrongPart)
@@ -166,7 +167,12 @@ pub fn combine(node: &NodePoint, parts: &[(u16, &Part)]) -> Secret<32> {
     node.key(&shared_point)
 }
 
-fn part_challenge(node: &NodePoint, public_share: &Point, value: &Point, [of_generator, of_node]: &[Point; 2]) -> Scalar {
+fn part_challenge(
+    node: &NodePoint,
+    public_share: &Point,
+    value: &Point,
+    [of_generator, of_node]: &[Point; 2],
+) -> Scalar {
     let node = to_bytes(&node.point);
     challenge(PROOF_LABEL, &[&node, public_share, value, of_generator, of_node])
 }

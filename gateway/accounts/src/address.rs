@@ -94,7 +94,7 @@ impl Address {
     ///
     /// # Errors
     /// Fails if the text has another form, or if servers of this kind report their replicas themselves.
-    pub fn of_copy(&self, text: &str) -> Result<Self, AccountError> {
+    pub fn replica_at(&self, text: &str) -> Result<Self, AccountError> {
         if self.kind == Kind::Redis {
             return Err(AccountError::new(
                 "Redis and Valkey report their replicas automatically",
@@ -198,11 +198,11 @@ mod tests {
             ("read.db.example", "read.db.example:5432/shop"),
             ("[::1]:7000", "[::1]:7000/shop"),
         ] {
-            let copy = address.of_copy(text).unwrap();
+            let copy = address.replica_at(text).unwrap();
             assert_eq!((copy.to_string().as_str(), copy.tls), (shown, true));
         }
         for text in ["", "postgres://db/shop", "admin@db", "db/shop", "db:port"] {
-            assert!(address.of_copy(text).is_err(), "{text}");
+            assert!(address.replica_at(text).is_err(), "{text}");
         }
     }
 

@@ -88,13 +88,13 @@ impl AccountError {
 
     /// Returns whether the server rejected the managing account's credentials. More attempts might lock that account.
     #[must_use]
-    pub fn is_of_own_login(&self) -> bool {
+    pub fn is_manager_login_rejected(&self) -> bool {
         self.fault == ErrorCategory::ManagerLogin
     }
 
     /// Returns whether the server is unreachable or does not answer, so that each attempt takes long.
     #[must_use]
-    pub fn is_of_absence(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         self.fault == ErrorCategory::Unreachable
     }
 

@@ -80,7 +80,10 @@ impl Login {
                 |other: &&mut Self| other.user == login.user && other.password.expose() == login.password.expose();
             match logins.iter_mut().find(same) {
                 Some(other) => {
-                    let new = login.occurrences.into_iter().filter(|place| !other.occurrences.contains(place));
+                    let new = login
+                        .occurrences
+                        .into_iter()
+                        .filter(|place| !other.occurrences.contains(place));
                     let new: Vec<Occurrence> = new.collect();
                     other.occurrences.extend(new);
                     other.place = other.place.take().or(login.place);
@@ -150,7 +153,8 @@ impl Login {
         let is_new_login = |login: &Self| login.user == user && login.password.expose() == password.expose();
         let is_whole = Self::find(&text, self.kind).is_ok_and(|login| is_new_login(&login));
         let (old_user, old) = (self.user.as_str(), self.password.expose());
-        let old_remains = old != password.expose() && (is_assigned(&text, old, &PASSWORD_KEY_SUFFIXES) || contains_long_password(&text, old))
+        let old_remains = old != password.expose()
+            && (is_assigned(&text, old, &PASSWORD_KEY_SUFFIXES) || contains_long_password(&text, old))
             || old_user != user && is_assigned(&text, old_user, &USER_KEY_SUFFIXES);
         match is_whole && !old_remains {
             true => Ok(text),

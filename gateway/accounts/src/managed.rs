@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep};
 use crate::address::Address;
 use crate::password::Password;
 use crate::records::Database;
-use crate::server::{POLL_INTERVAL, Server, SERVER_TIMEOUT, log_in, prove};
+use crate::server::{POLL_INTERVAL, SERVER_TIMEOUT, Server, log_in, prove};
 use crate::{AccountError, ErrorCategory};
 
 type Replica = (Address, Box<dyn Server>);

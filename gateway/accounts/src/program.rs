@@ -19,7 +19,9 @@ use zeroize::Zeroizing;
 
 use crate::AccountError;
 use crate::password::Password;
-use crate::records::{By, Call, Failed, Records, Rotation, contention_error, rotation, rotation_path, secret, text, write};
+use crate::records::{
+    By, Call, Failed, Records, Rotation, contention_error, rotation, rotation_path, secret, text, write,
+};
 use crate::turn::{Outcome, RotationRequest, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -396,7 +398,8 @@ fn diagnose_bad_output(new_value: &str, current: &str) -> Option<&'static str> {
     if let Some(new_value) = json(text).filter(|new_value| new_value.is_object() || new_value.is_array()) {
         let has_content = |name: &str| new_value.get(name).is_some_and(|member| !is_empty(member));
         let mut names = new_value.as_object().into_iter().flat_map(|new_value| new_value.keys());
-        let is_error_response = new_value.is_object() && names.all(|name| ERROR_RESPONSE_KEYS.contains(&name.to_lowercase().as_str()));
+        let is_error_response =
+            new_value.is_object() && names.all(|name| ERROR_RESPONSE_KEYS.contains(&name.to_lowercase().as_str()));
         return (has_content("error") || has_content("errors") || is_error_response).then_some("an error answer");
     }
     if text.starts_with("-----BEGIN ") {

@@ -230,7 +230,7 @@ impl Rotation {
 
     /// Returns whether a rotation has started and not finished.
     #[must_use]
-    pub fn is_under_way(&self) -> bool {
+    pub fn is_in_progress(&self) -> bool {
         self.turn.is_some() || self.call.is_some()
     }
 

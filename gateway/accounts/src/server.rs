@@ -142,7 +142,11 @@ pub(crate) fn timeout_error(address: &Address) -> AccountError {
         true => "check the server, and whether it encrypts on this port",
         false => "check the server, and whether it speaks in the clear on this port",
     };
-    AccountError::away(address, format!("no answer within {} s", SERVER_TIMEOUT.as_secs()), next)
+    AccountError::away(
+        address,
+        format!("no answer within {} s", SERVER_TIMEOUT.as_secs()),
+        next,
+    )
 }
 
 pub(crate) fn locked(owner: &str) -> AccountError {

@@ -12,8 +12,8 @@ use crate::managed::ManagedServers;
 use crate::password::Password;
 use crate::program::{self, Programs};
 use crate::records::{
-    By, DATABASES, Database, Failed, Records, Rotation, SecretVersion, Turn, contention_error, change, database, find, rotation,
-    rotation_path, secret, text, write,
+    By, DATABASES, Database, Failed, Records, Rotation, SecretVersion, Turn, change, contention_error, database, find,
+    rotation, rotation_path, secret, text, write,
 };
 use crate::server::{POLL_INTERVAL, Server, prove};
 use crate::{AccountError, ErrorCategory};
@@ -128,10 +128,9 @@ pub async fn add<R: Records>(
         Err(cause) if was_twin && cause.is_login_failure() => Some(cause),
         proof => proof.map(|()| None)?,
     };
-    if let Some((other, _, _)) = others
-        .iter()
-        .find(|(other, address, account)| other != path && address.is_same_server(&database.address) && account == owner)
-    {
+    if let Some((other, _, _)) = others.iter().find(|(other, address, account)| {
+        other != path && address.is_same_server(&database.address) && account == owner
+    }) {
         let message = format!("{other} holds the same login, and would not learn of the new password");
         let next = format!("let all programs read {other}, or give this one an account of its own");
         return Err(AccountError::new(message, next).into());
@@ -143,7 +142,11 @@ pub async fn add<R: Records>(
     };
     // The managing account must also be known at the address that programs use. Otherwise that is another server.
     if let Some(program_address) = login.elsewhere(&database.address)
-        && let Ok(Err(cause)) = timeout(PROBE_TIMEOUT, prove(&program_address, &database.user, &database.password)).await
+        && let Ok(Err(cause)) = timeout(
+            PROBE_TIMEOUT,
+            prove(&program_address, &database.user, &database.password),
+        )
+        .await
         && cause.fault == ErrorCategory::Login
     {
         let message = format!(
@@ -178,7 +181,12 @@ pub async fn add<R: Records>(
 }
 
 /// Fails if other credentials in the value are already rotated, because each secret has only one rotation.
-async fn reject_second_rotation<R: Records>(records: &R, path: &str, value: &str, on: &Database) -> Result<(), Failed<R::Error>> {
+async fn reject_second_rotation<R: Records>(
+    records: &R,
+    path: &str,
+    value: &str,
+    on: &Database,
+) -> Result<(), Failed<R::Error>> {
     let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
     if let Some((
         _,
@@ -248,7 +256,7 @@ async fn save_rotation<R: Records>(
     };
     if let Some((_, known)) = known
         .as_ref()
-        .filter(|(_, known)| known.is_under_way() && !same(&known.by))
+        .filter(|(_, known)| known.is_in_progress() && !same(&known.by))
     {
         let message = format!("a change of {path} by {} is under way", known.by);
         return Err(AccountError::new(message, format!("let it finish: symbolon rotation run {path}")).into());
@@ -282,10 +290,12 @@ pub async fn run<R: Records>(
         return Ok(Outcome::Paused);
     }
     let result = match &before.by {
-        By::Database { name, accounts } => turn(records, path, request, (name, accounts, before.since_ms), on_step).await,
+        By::Database { name, accounts } => {
+            turn(records, path, request, (name, accounts, before.since_ms), on_step).await
+        }
         By::Program { name, .. } => program::turn(records, path, (name, programs), request, on_step).await,
     };
-    let is_due = before.is_under_way() || request.now_ms >= before.due_ms();
+    let is_due = before.is_in_progress() || request.now_ms >= before.due_ms();
     let held_up = match &result {
         Ok(Outcome::Waits { account, sessions }) => Some(format!("{account} is still used by {}", sessions.join(", "))),
         Ok(_) => None,
@@ -337,7 +347,11 @@ async fn turn<R: Records>(
         .filter(|turn| !request.leaked || turn.leaked && !is_published(turn));
     if rotation.turn.is_none() {
         let is_due = now || request.now_ms >= rotation.due_ms();
-        let is_due = is_due || managed.server.ends_within(&login.user, expiry_margin(rotation.every_s)).await?;
+        let is_due = is_due
+            || managed
+                .server
+                .ends_within(&login.user, expiry_margin(rotation.every_s))
+                .await?;
         let next = format!("symbolon rotation run {path}");
         let tried_ms = rotation.refused.filter(|(version, _)| *version == stored.version);
         if !is_due
@@ -411,7 +425,9 @@ async fn turn<R: Records>(
         let server = &mut *managed.server;
         set_acceptable_password(records, path, server, turn).await?;
         let other = if turn.account == *owner { twin } else { owner };
-        server.lives(&turn.account, other, password_lifetime(rotation.every_s)).await?;
+        server
+            .lives(&turn.account, other, password_lifetime(rotation.every_s))
+            .await?;
         on_step(Step::Changed);
         prove(&database.address, &turn.account, &turn.password).await?;
         managed.prove(&turn.account, &turn.password).await?;

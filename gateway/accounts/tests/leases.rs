@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use symbolon_accounts::AccountError;
 use symbolon_accounts::address::Address;
-use symbolon_accounts::lease::{Account, Holder, Id, Lender, New, Options, SetRole};
+use symbolon_accounts::lease::{Account, Holder, Id, LeaseSession, New, Options, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::Database;
 use symbolon_accounts::server::log_in;
@@ -48,7 +48,7 @@ impl Lease {
         }
     }
 
-    async fn made(lender: &mut Lender) -> Self {
+    async fn made(lender: &mut LeaseSession) -> Self {
         let lease = Self::random();
         lender.make(&lease.asked()).await.unwrap();
         lease
@@ -62,7 +62,7 @@ impl Lease {
         server.session(&self.user(), self.password.expose()).await
     }
 
-    async fn account(&self, lender: &mut Lender) -> Option<Account> {
+    async fn account(&self, lender: &mut LeaseSession) -> Option<Account> {
         lender
             .list()
             .await
@@ -72,7 +72,7 @@ impl Lease {
     }
 
     /// As the sweeper does, without its waiting.
-    async fn sweep(&self, lender: &mut Lender) -> Result<(), AccountError> {
+    async fn sweep(&self, lender: &mut LeaseSession) -> Result<(), AccountError> {
         for _ in 0..100 {
             lender.end(&self.id, None).await?;
             lender.remove(&self.id, 0).await?;
@@ -96,7 +96,7 @@ async fn managed(server: &impl Live, user: &str) -> Database {
     );
     // As `lease add` does.
     let mut manager = log_in(&address, user, &password).await.unwrap();
-    manager.may_lend("shop").await.unwrap();
+    manager.check_leasable("shop").await.unwrap();
     Database {
         address,
         user: user.to_owned(),
@@ -106,11 +106,11 @@ async fn managed(server: &impl Live, user: &str) -> Database {
     }
 }
 
-async fn open(database: &Database) -> Lender {
-    Lender::log_in("main", database, &database.address).await.unwrap()
+async fn open(database: &Database) -> LeaseSession {
+    LeaseSession::log_in("main", database, &database.address).await.unwrap()
 }
 
-async fn lender(server: &impl Live) -> Lender {
+async fn lender(server: &impl Live) -> LeaseSession {
     open(&managed(server, MANAGER).await).await
 }
 
@@ -218,7 +218,7 @@ async fn a_gateway_that_dies_or_hangs_at_any_step_leaves_nothing_open(server: im
 async fn breaks(
     server: &impl Live,
     (database, relay): (&Database, &Relay),
-    other: &mut Lender,
+    other: &mut LeaseSession,
     at: (Call, Fate, usize),
 ) -> bool {
     let ((call, fate, step), lease) = (at, Lease::random());
@@ -234,7 +234,7 @@ async fn breaks(
         port: relay.port,
         ..database.address.clone()
     };
-    let mut first = Lender::log_in("main", database, &address).await.unwrap();
+    let mut first = LeaseSession::log_in("main", database, &address).await.unwrap();
     let reached = relay.hold_after(step);
     let mut calling = Box::pin(async {
         match call {
@@ -454,7 +454,7 @@ async fn on_postgres_sessions_on_a_replica_end_too() {
     let staying = copy.client(&stays.user(), stays.password.expose()).await.unwrap();
     lender.end(&ends.id, None).await.unwrap();
     lender
-        .clear(&mut Lender::log_in("main", &database, &copy.address).await.unwrap())
+        .clear(&mut LeaseSession::log_in("main", &database, &copy.address).await.unwrap())
         .await
         .unwrap();
     eventually("its session ends", async || ending.is_closed()).await;

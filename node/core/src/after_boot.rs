@@ -11,7 +11,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_consensus::Standpoint;
+use symbolon_consensus::TermAndLogEnd;
 use symbolon_custody::admission::{self, Admission, BootId, Stand};
 use symbolon_wire::Code;
 use symbolon_wire::command::ParsedCommand;
@@ -93,7 +93,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         }
     };
     queries.abort_all();
-    let report = Standpoint {
+    let report = TermAndLogEnd {
         term: stand.term,
         last: stand.last,
     };

@@ -378,7 +378,10 @@ impl Answering<'_> {
     ) -> Result<T, v1::Error> {
         match self.is_operator() {
             true => self.with_scene(answer),
-            false => self.if_still_allowed((action, None, false), |scene, _| answer(scene)).await,
+            false => {
+                self.if_still_allowed((action, None, false), |scene, _| answer(scene))
+                    .await
+            }
         }
     }
 
@@ -555,7 +558,11 @@ mod tests {
             (&[], 2, 0, false),
         ] {
             let mut listed = entries(names);
-            assert_eq!((truncate_listing(&mut listed, limit), listed.len()), (more, left), "{names:?}");
+            assert_eq!(
+                (truncate_listing(&mut listed, limit), listed.len()),
+                (more, left),
+                "{names:?}"
+            );
         }
     }
 

@@ -147,7 +147,9 @@ impl Archive {
 
     /// Returns the entries from `first` on that match `hashes`, as far as a single file holds them unchanged.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
-        let contents = self.file_containing(first).and_then(|(path, begin)| Ok((read(&path)?, begin)));
+        let contents = self
+            .file_containing(first)
+            .and_then(|(path, begin)| Ok((read(&path)?, begin)));
         let (leaves, begin) = match contents {
             Ok(contents) => contents,
             Err(reason) => {

@@ -64,10 +64,15 @@ impl Attempts {
 
     /// Forgets the attempts that an approver's decision has settled.
     pub(crate) fn settle(&mut self, holder: &Bytes, items: &[v1::Approved], refused: bool) {
-        let Some(holder_attempts) = self.by_holder.get_mut(holder) else { return };
+        let Some(holder_attempts) = self.by_holder.get_mut(holder) else {
+            return;
+        };
         self.count -= holder_attempts.len();
         holder_attempts.retain_mut(|attempt| {
-            if items.iter().any(|item| item.covers(&attempt.action, &attempt.path, false)) {
+            if items
+                .iter()
+                .any(|item| item.covers(&attempt.action, &attempt.path, false))
+            {
                 attempt.missing = if refused { 0 } else { attempt.missing.saturating_sub(1) };
             }
             attempt.missing > 0
@@ -110,7 +115,11 @@ mod tests {
         let shown = attempts.shown(0);
         assert!(shown.len() <= ATTEMPTS_MAX && shown.len() == attempts.count);
         assert_eq!(
-            shown.iter().take(1_100).filter(|attempt| attempt.path == "prod/0").count(),
+            shown
+                .iter()
+                .take(1_100)
+                .filter(|attempt| attempt.path == "prod/0")
+                .count(),
             1_000
         );
         assert_eq!(attempts.shown(LISTED_FOR_MS), []);

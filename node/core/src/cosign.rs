@@ -21,7 +21,7 @@ use symbolon_consensus::Durability;
 use symbolon_crypto::checkpoint::{BadCheckpoint, Checkpoint};
 use symbolon_crypto::sign::Ed25519VerifyingKey;
 use symbolon_crypto::witness::TreeHead;
-use symbolon_custody::witness::{Answer, Collecting, Cosigner, Memory, NotRemembered, Refused, Witness};
+use symbolon_custody::witness::{Answer, CosignatureCollector, Cosigner, Memory, NoteNotStored, Refused, Witness};
 use symbolon_state::entry::Kind;
 use symbolon_state::{Fault, levels, query};
 use symbolon_store::{AuditFault, Local, LocalOp, Store, StoreFault};
@@ -180,20 +180,20 @@ fn key(kind: u8, log: u16, which: u8) -> Vec<u8> {
 struct CosignMemory(Local);
 
 impl CosignMemory {
-    async fn write(&self, batch: Vec<LocalOp>) -> Result<(), NotRemembered> {
+    async fn write(&self, batch: Vec<LocalOp>) -> Result<(), NoteNotStored> {
         let written = self.0.write(batch, Durability::Synced).await;
-        written.map_err(|fault: StoreFault| NotRemembered {
+        written.map_err(|fault: StoreFault| NoteNotStored {
             reason: fault.to_string(),
         })
     }
 }
 
 impl Memory for CosignMemory {
-    async fn remember(&self, log: u16, note: Bytes) -> Result<(), NotRemembered> {
+    async fn remember(&self, log: u16, note: Bytes) -> Result<(), NoteNotStored> {
         self.write(vec![LocalOp::Put(key(COSIGNED, log, 0), note)]).await
     }
 
-    async fn keep_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NotRemembered> {
+    async fn keep_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NoteNotStored> {
         let batch = vec![
             LocalOp::Put(key(FORKED, log, 1), first),
             LocalOp::Put(key(FORKED, log, 2), second),
@@ -382,7 +382,7 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
         offers.spawn(async move { (node, offer(&member, node, &note, head).await) });
     }
     let text = String::from_utf8_lossy(note).into_owned();
-    let mut collecting = Collecting::new(member.roster.cluster, text);
+    let mut collecting = CosignatureCollector::new(member.roster.cluster, text);
     while let Some(joined) = offers.join_next().await {
         let Ok((node, cosignature)) = joined else { continue };
         let (key, line) = match cosignature {
@@ -454,10 +454,7 @@ async fn offer(
     };
     // Only a logged boot counts: anyone who verifies the proof needs its statement.
     let shown = member.shown.load();
-    let applied = shown
-        .boots
-        .get(&node)
-        .filter(|boot| boot.counter == reply.boot_counter);
+    let applied = shown.boots.get(&node).filter(|boot| boot.counter == reply.boot_counter);
     let key = applied.and_then(|boot| boot.checkpoint_key.clone());
     let line = String::from_utf8(reply.signature.to_vec()).unwrap_or_default();
     Ok(key.filter(|_| !line.is_empty()).map(|key| (key, line)))

@@ -103,12 +103,14 @@ impl Boots {
 
     /// Returns the signing key of a boot.
     pub fn signing_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
-        self.map_statements(node, counter, |seen| seen.boot.signing_key.clone()).pop()
+        self.map_statements(node, counter, |seen| seen.boot.signing_key.clone())
+            .pop()
     }
 
     /// Returns the checkpoint key of a boot.
     pub fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
-        self.map_statements(node, counter, |seen| seen.boot.checkpoint_key.clone()).pop()?
+        self.map_statements(node, counter, |seen| seen.boot.checkpoint_key.clone())
+            .pop()?
     }
 }
 
@@ -117,7 +119,10 @@ impl Boots {
 /// the others.
 pub fn pass_on(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::BootKeys>) {
     let mut boots: Vec<Arc<v1::BootKeys>> = Vec::new();
-    for boot in announcements.iter().filter_map(|announcement| announcement.boot.as_ref()) {
+    for boot in announcements
+        .iter()
+        .filter_map(|announcement| announcement.boot.as_ref())
+    {
         if !boots.contains(boot) {
             boots.push(Arc::clone(boot));
         }
@@ -127,7 +132,13 @@ pub fn pass_on(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::
         boots.clear();
     }
     let boots = boots.into_iter().take(BOOTS_MAX).map(Arc::unwrap_or_clone).collect();
-    (announcements.into_iter().map(|announcement| announcement.head).collect(), boots)
+    (
+        announcements
+            .into_iter()
+            .map(|announcement| announcement.head)
+            .collect(),
+        boots,
+    )
 }
 
 /// Returns the claim that a snapshot signature covers. In place of the bare state root it has the hash of all the

@@ -11,7 +11,7 @@ use std::time::Duration;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::Hash;
 use symbolon_custody::fragments::{Checked, Holder};
-use symbolon_custody::repair::Regained;
+use symbolon_custody::repair::RepairedFragment;
 use symbolon_state::entry::Kind;
 use symbolon_state::keys;
 use symbolon_state::query;
@@ -37,7 +37,7 @@ pub(crate) enum FragmentEvent {
     /// A dealing whose fragment must be checked and stored.
     Dealt(Dealt),
     /// A missing fragment that the other nodes have repaired.
-    Regained(MissingFragment, Regained),
+    RepairedFragment(MissingFragment, RepairedFragment),
     /// A version whose fragments must be erased.
     Destroyed {
         /// The ID of the secret.
@@ -167,7 +167,7 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             _ = sweep.tick() => work.sweep(&member).await,
             received = events.recv() => match received {
                 Some(FragmentEvent::Dealt(dealt)) => work.take(&member, dealt.index, dealt.secret, dealt.version),
-                Some(FragmentEvent::Regained(missing, regained)) => work.regain(&member, &missing, regained),
+                Some(FragmentEvent::RepairedFragment(missing, regained)) => work.regain(&member, &missing, regained),
                 Some(FragmentEvent::Destroyed { secret, version }) => work.erase(&member, secret, version),
                 None => return,
             },
@@ -248,7 +248,7 @@ impl PendingWork {
     }
 
     /// Queues a repaired fragment for storage, unless its version has been removed since.
-    fn regain(&mut self, member: &Member, missing: &MissingFragment, regained: Regained) {
+    fn regain(&mut self, member: &Member, missing: &MissingFragment, regained: RepairedFragment) {
         let reader = member.store.reader();
         let view = crate::machine::ViewAdapter::new(&reader);
         let lookup = query::version(&view, missing.secret, missing.version);
@@ -260,10 +260,10 @@ impl PendingWork {
                 return tracing::error!(%fault, "a dealing cannot be read");
             }
         };
-        let proven = matches!(regained, Regained::Proven(_));
+        let proven = matches!(regained, RepairedFragment::Proven(_));
         self.regained.push((missing.unproven, proven));
         match regained {
-            Regained::Proven(at_rest) => {
+            RepairedFragment::Proven(at_rest) => {
                 let at_rest = Bytes::copy_from_slice(&at_rest);
                 self.writes.insert(own_key(&record), Some(at_rest));
                 self.writes.insert(unproven_key(&record), None);
@@ -271,7 +271,7 @@ impl PendingWork {
                     self.good.insert(missing.index, chain);
                 }
             }
-            Regained::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
+            RepairedFragment::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
         }
     }
 
@@ -455,7 +455,11 @@ mod tests {
         assert_eq!(erasing.len(), 2);
         let erasing = erasing.into_iter().map(LocalOp::Delete);
         local.write_now(erasing.collect()).unwrap();
-        assert!(of_version.iter().all(|gone| local.get(&own_key(gone)).unwrap().is_none()));
+        assert!(
+            of_version
+                .iter()
+                .all(|gone| local.get(&own_key(gone)).unwrap().is_none())
+        );
         assert!(others.iter().all(|kept| local.get(&own_key(kept)).unwrap().is_some()));
     }
 

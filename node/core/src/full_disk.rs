@@ -4,7 +4,7 @@
 use crate::member::{Member, Standing};
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_consensus::{Storage, Taking};
+use symbolon_consensus::{Storage, WriteKind};
 
 /// How often the disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ pub(crate) async fn watch(member: Arc<Member>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let is_leader = member.leads();
-        let Err(full) = member.store.writable(Taking::New) else {
+        let Err(full) = member.store.writable(WriteKind::New) else {
             continue;
         };
         if !is_leader || member.standing() != Standing::Serving {

@@ -209,7 +209,9 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
     // An honest node also sends its own statement on each of its connections.
     let statements = gossip.boot.iter().chain(gossip.boots.iter().take(BOOTS_MAX));
     let affordable = statements.filter(|_| member.checks.take_many(from.into(), CHECKS_PER_BOOT));
-    let attached_boots: Vec<VerifiedBootStatement> = affordable.filter_map(|statement| member.cache_boot(statement)).collect();
+    let attached_boots: Vec<VerifiedBootStatement> = affordable
+        .filter_map(|statement| member.cache_boot(statement))
+        .collect();
     for head in gossip.heads.into_iter().take(HEADS_MAX) {
         take_head(member, from, head, &attached_boots);
     }

@@ -88,7 +88,13 @@ pub(crate) async fn repair(
     let mut epochs = BTreeMap::new();
     let (mut refused, mut parts) = (Vec::new(), Vec::new());
     for (position, dealing) in (0_u32..).zip(&request.dealings) {
-        match part(member, &holder, (&repair, &keys, &mut epochs), dealing, request.unproven) {
+        match part(
+            member,
+            &holder,
+            (&repair, &keys, &mut epochs),
+            dealing,
+            request.unproven,
+        ) {
             Ok(Some(part)) => parts.push(part),
             Ok(None) => refused.push(position),
             Err(fault) => {

@@ -2,7 +2,9 @@
 //! replaced log entries, some fragments no longer belong to any version and are erased. Others are missing. Those are
 //! decrypted and stored if their sealing sessions still exist, and the other nodes repair the rest.
 
-use crate::fragments::{CheckFault, Dealt, FragmentEvent, OWN, UNPROVEN, own_key_prefix, session_of, unproven_key_prefix, version_of};
+use crate::fragments::{
+    CheckFault, Dealt, FragmentEvent, OWN, UNPROVEN, own_key_prefix, session_of, unproven_key_prefix, version_of,
+};
 use crate::machine::ViewAdapter;
 use crate::member::{Member, Standing, lock};
 use crate::repair::{MissingFragment, RepairRun};
@@ -278,7 +280,9 @@ pub fn is_readable(state: &VersionState, now_ms: u64) -> bool {
 }
 
 fn has_fragment(local: &Local, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
-    Ok(!local.scan(&own_key_prefix(secret.bytes(), version), None, 1)?.is_empty())
+    Ok(!local
+        .scan(&own_key_prefix(secret.bytes(), version), None, 1)?
+        .is_empty())
 }
 
 /// Erases fragments of versions that no longer exist. The node may have stopped before it erased them, or have

@@ -36,9 +36,9 @@ pub trait Platforms: Send + Sync + 'static {
 
 /// A [`Platforms`] that fetches nothing, for members whose operators supply the keys.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct NoPlatforms;
+pub struct NoIssuerKeySource;
 
-impl Platforms for NoPlatforms {
+impl Platforms for NoIssuerKeySource {
     fn keys<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(std::future::ready(Err("this node fetches no keys".to_owned())))
     }
@@ -70,8 +70,14 @@ struct IssuerState {
 impl IssuerState {
     fn is_due(&self, now_ms: u64) -> bool {
         let past = |then: Option<u64>, every| then.is_none_or(|then| now_ms.saturating_sub(then) >= every);
-        past(self.last_fetch_ms, if self.fault.is_some() { REFETCH_INTERVAL_MS } else { FETCH_INTERVAL_MS })
-            || self.fetch_requested && past(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
+        past(
+            self.last_fetch_ms,
+            if self.fault.is_some() {
+                REFETCH_INTERVAL_MS
+            } else {
+                FETCH_INTERVAL_MS
+            },
+        ) || self.fetch_requested && past(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
     }
 
     /// Merges the currently published keys into the state, and returns the keys to report.
@@ -142,7 +148,10 @@ pub(crate) async fn work(member: Arc<Member>) {
         for issuer in fetched {
             // An issuer that does not answer must not delay the others.
             let member = Arc::clone(&member);
-            member.tasks.clone().spawn(async move { refresh_issuer(&member, &issuer).await });
+            member
+                .tasks
+                .clone()
+                .spawn(async move { refresh_issuer(&member, &issuer).await });
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::member::{count, error};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_custody::gate::{self, Asker, Refusal};
-use symbolon_custody::login::{Login, NotIn, log_in};
+use symbolon_custody::login::{Login, LoginRefusal, log_in};
 use symbolon_policy::Action;
 use symbolon_state::issuers;
 use symbolon_wire::Code;
@@ -23,7 +23,8 @@ impl Answering<'_> {
         self.fresh(0).await?;
         let deadline = tokio::time::Instant::now() + NEW_KEY_TIMEOUT;
         loop {
-            let result = self.with_scene(|scene| log_in(scene, &self.member.roster, &self.client.key, &request.token))?;
+            let result =
+                self.with_scene(|scene| log_in(scene, &self.member.roster, &self.client.key, &request.token))?;
             match result {
                 Ok(login) => {
                     let reply = v1::LoginReply {
@@ -35,15 +36,15 @@ impl Answering<'_> {
                     return Ok(response::Result::Login(reply));
                 }
                 // The issuer may have just begun to use this key, so all nodes fetch its keys now.
-                Err(NotIn::NewKey { issuer, refusal }) => {
+                Err(LoginRefusal::NewKey { issuer, refusal }) => {
                     self.member.key_fetcher.request_fetch(&issuer);
                     if tokio::time::Instant::now() >= deadline {
                         return self.deny_login(None, refusal).await;
                     }
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Err(NotIn::Refused(refusal)) => return self.deny_login(None, refusal).await,
-                Err(NotIn::Unnamed { login, refusal }) => return self.deny_login(Some(&login), refusal).await,
+                Err(LoginRefusal::Refused(refusal)) => return self.deny_login(None, refusal).await,
+                Err(LoginRefusal::Unnamed { login, refusal }) => return self.deny_login(Some(&login), refusal).await,
             }
         }
     }

@@ -87,7 +87,7 @@ impl Published {
 pub type PublishedHandle = Arc<ArcSwap<Published>>;
 
 /// Returns a handle to an empty state, for use before anything is published.
-pub fn nothing_shown() -> PublishedHandle {
+pub fn empty_published_state() -> PublishedHandle {
     Arc::new(ArcSwap::from_pointee(Published::empty()))
 }
 
@@ -142,14 +142,19 @@ impl NodeMachine {
     }
 
     /// Makes the machine send audit entries about applied changes to `audit_sender`.
-    pub(crate) fn with_audit_sender(mut self, audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>, host: Arc<dyn Host>) -> Self {
+    pub(crate) fn with_audit_sender(
+        mut self,
+        audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
+        host: Arc<dyn Host>,
+    ) -> Self {
         self.audit_sender = Some((audit_sender, host));
         self
     }
 
     /// Records the change that this entry made, if operators signed it.
     fn record(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
-        let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref()) else {
+        let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref())
+        else {
             return Ok(());
         };
         let at = operator_actions::ChangeStamp {

@@ -12,7 +12,7 @@ use crate::holdings::Holdings;
 use crate::host::Host;
 use crate::issuer_keys::IssuerKeyFetcher;
 use crate::machine::{PublishedHandle, ViewAdapter};
-use crate::message_memory::Intake;
+use crate::message_memory::MemoryBudgets;
 use crate::newest_state;
 use crate::old_clients::OldClients;
 use crate::peers::{Peers, SilenceFlag, holder, number};
@@ -26,7 +26,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use symbolon_consensus::{Allowance, Consensus, Standpoint, StoreFault};
+use symbolon_consensus::{Consensus, RateLimit, StoreFault, TermAndLogEnd};
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::MaskSeed;
 use symbolon_crypto::provider::{AwsLc, Remembering};
@@ -178,13 +178,13 @@ pub struct Member {
     pub(crate) identity: Arc<dyn Sign + Send + Sync>,
     /// The log position that the other nodes reported when this boot was admitted, if an earlier member of the same
     /// boot was already admitted.
-    pub(crate) bars: Option<Standpoint>,
+    pub(crate) bars: Option<TermAndLogEnd>,
     /// The cryptographic provider for signatures and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
     /// The rate limit, per node, on signature checks that messages from other nodes cause.
-    pub(crate) checks: Allowance,
+    pub(crate) checks: RateLimit,
     /// The rate limit on recording denials of unregistered clients.
-    pub(crate) strangers: Allowance,
+    pub(crate) strangers: RateLimit,
     /// Nodes that operators have given up on. This boot does not wait for them.
     pub(crate) lost: watch::Sender<BTreeSet<u16>>,
     /// The keys and the statement of this boot.
@@ -196,7 +196,7 @@ pub struct Member {
     /// This node's Raft instance.
     pub consensus: Consensus,
     /// Memory budgets for requests and large replies.
-    pub intake: Intake,
+    pub intake: MemoryBudgets,
     /// The newest known boot of each other node. Messages from older boots are rejected.
     pub fences: Arc<Fences>,
     /// The connections to the other nodes.
@@ -350,7 +350,7 @@ impl Member {
 
     /// Returns whether the log is advancing. The cluster logs clock readings every second, so a stalled log means that
     /// there is no quorum.
-    pub fn log_moves(&self) -> bool {
+    pub fn is_log_advancing(&self) -> bool {
         self.host
             .boot_ms()
             .saturating_sub(self.moved_ms.load(Ordering::Relaxed))
@@ -361,7 +361,7 @@ impl Member {
     /// nothing. Returns `None` while the log is stalled, because the skew is then unknown.
     pub(crate) fn clock_apart(&self) -> Option<String> {
         let clocks_ms = self.shown.load().clocks_ms;
-        clock_apart(self.host.wall_ms(), clocks_ms).filter(|_| self.log_moves())
+        clock_apart(self.host.wall_ms(), clocks_ms).filter(|_| self.is_log_advancing())
     }
 
     /// Returns whether this boot's keys are in the log. Compares the key as well as the counter, because a node whose

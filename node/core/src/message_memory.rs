@@ -27,7 +27,7 @@ const LARGE_WAIT: Duration = Duration::from_secs(5);
 const PEER_BYTES: usize = 8 * PEER_FRAME_BYTES_MAX;
 
 /// The node's memory budgets for incoming messages and large replies.
-pub struct Intake {
+pub struct MemoryBudgets {
     strangers: Arc<Semaphore>,
     clients: Arc<Semaphore>,
     peers: BTreeMap<u16, Arc<Semaphore>>,
@@ -36,7 +36,7 @@ pub struct Intake {
 
 /// The reason why a message was not received, or memory was not reserved for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotArrived {
+pub enum ReceiveError {
     /// The message exceeds the maximum size.
     TooLarge,
     /// The message did not arrive completely in time.
@@ -47,7 +47,7 @@ pub enum NotArrived {
     Gone,
 }
 
-impl Intake {
+impl MemoryBudgets {
     /// Creates the budgets for a member of this roster.
     pub fn new(roster: &Roster) -> Self {
         let budget = |bytes| Arc::new(Semaphore::new(bytes));
@@ -80,8 +80,8 @@ impl Intake {
 
     /// Reserves memory for a reply with a ciphertext of `bytes` bytes. Waits until clients have read enough other
     /// replies, both on this connection and overall.
-    pub async fn room_for_reply(&self, room: &Room, bytes: usize) -> Result<LargeReply, NotArrived> {
-        let permits = u32::try_from(bytes).map_err(|_| NotArrived::TooLarge)?;
+    pub async fn room_for_reply(&self, room: &Room, bytes: usize) -> Result<LargeReply, ReceiveError> {
+        let permits = u32::try_from(bytes).map_err(|_| ReceiveError::TooLarge)?;
         // The connection's budget first: a reply that waits for it holds nothing of the shared one.
         let waiting = async {
             let connection_permit = Arc::clone(&room.replies).acquire_many_owned(permits).await.ok()?;
@@ -92,8 +92,8 @@ impl Intake {
             })
         };
         match tokio::time::timeout(LARGE_WAIT, waiting).await {
-            Ok(held) => held.ok_or(NotArrived::Gone),
-            Err(_) => Err(NotArrived::Full),
+            Ok(held) => held.ok_or(ReceiveError::Gone),
+            Err(_) => Err(ReceiveError::Full),
         }
     }
 }
@@ -136,12 +136,12 @@ impl Budgets {
     /// Reserves `bytes` more from each budget, and adds the permits to `held`.
     ///
     /// # Errors
-    /// [`NotArrived::Full`].
-    pub fn take(&self, bytes: usize, held: &mut Vec<OwnedSemaphorePermit>) -> Result<(), NotArrived> {
-        let permits = u32::try_from(bytes).map_err(|_| NotArrived::TooLarge)?;
+    /// [`ReceiveError::Full`].
+    pub fn take(&self, bytes: usize, held: &mut Vec<OwnedSemaphorePermit>) -> Result<(), ReceiveError> {
+        let permits = u32::try_from(bytes).map_err(|_| ReceiveError::TooLarge)?;
         for (position, budget) in self.0.iter().enumerate() {
             let permit = Arc::clone(budget).try_acquire_many_owned(permits);
-            let permit = permit.map_err(|_| NotArrived::Full)?;
+            let permit = permit.map_err(|_| ReceiveError::Full)?;
             match held.get_mut(position) {
                 Some(held) => held.merge(permit),
                 None => held.push(permit),
@@ -162,8 +162,8 @@ mod tests {
     // So does a request. The strangers' budget does not grow with the largest value.
     const _: () = assert!(REQUEST_BYTES_MAX < CLIENT_BYTES && STRANGERS_BYTES == 8 * 1024 * 1024);
 
-    fn intake() -> Intake {
-        Intake {
+    fn intake() -> MemoryBudgets {
+        MemoryBudgets {
             strangers: Arc::new(Semaphore::new(1)),
             clients: Arc::new(Semaphore::new(CLIENTS_BYTES)),
             peers: BTreeMap::new(),
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(endless(&budgets, &mut first), CLIENT_BYTES);
         assert_eq!(
             budgets.take(1, &mut second),
-            Err(NotArrived::Full),
+            Err(ReceiveError::Full),
             "in another request"
         );
         assert_eq!(
@@ -224,7 +224,7 @@ mod tests {
             }
             assert!(held.len() < 100, "a connection may hold any number of large replies");
         };
-        assert_eq!(refused, NotArrived::Full);
+        assert_eq!(refused, ReceiveError::Full);
         assert_eq!(held.len(), LARGE_CLIENT_BYTES / CIPHERTEXT_BYTES_MAX);
         assert!(intake.room_for_reply(&other, CIPHERTEXT_BYTES_MAX).await.is_ok());
         assert!(!is_large(LARGE_REPLY_THRESHOLD) && is_large(CIPHERTEXT_BYTES_MAX));
@@ -240,7 +240,7 @@ mod tests {
         for room in &rooms {
             match intake.room_for_reply(room, CIPHERTEXT_BYTES_MAX).await {
                 Ok(reply) => held.push(reply),
-                Err(refused) => assert_eq!(refused, NotArrived::Full),
+                Err(refused) => assert_eq!(refused, ReceiveError::Full),
             }
         }
         assert_eq!(held.len(), LARGE_BYTES / CIPHERTEXT_BYTES_MAX);

@@ -42,7 +42,7 @@ pub(crate) fn newest<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::nothing_shown;
+    use crate::machine::empty_published_state;
     use rand_core::SeedableRng;
     use symbolon_consensus::{Changes, Storage};
     use symbolon_crypto::provider::AwsLc;
@@ -72,7 +72,7 @@ mod tests {
             Box::new(rand_chacha::ChaCha20Rng::seed_from_u64(7)),
         );
         let store = Store::open_in_memory(&MemoryDisk::new(), options).unwrap();
-        let shown = nothing_shown();
+        let shown = empty_published_state();
         assert_eq!(newest(&shown, &store).unwrap().0.applied, 0);
         commit(&store, 5);
         let refused = newest(&shown, &store).map(|_| ()).unwrap_err();

@@ -36,7 +36,7 @@ const SALT_BYTES: usize = 16;
 /// The queue of entries that wait to be written to the audit log. A member that stops leaves it to the next member of
 /// the same boot.
 #[derive(Clone)]
-pub struct Deeds(Arc<tokio::sync::Mutex<Queue>>);
+pub struct PendingAuditEntries(Arc<tokio::sync::Mutex<Queue>>);
 
 struct Queue {
     receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>,
@@ -44,7 +44,7 @@ struct Queue {
     batch: Vec<v1::AuditLeaf>,
 }
 
-impl Deeds {
+impl PendingAuditEntries {
     /// Creates a queue that takes its entries from `receiver`.
     #[must_use]
     pub fn new(receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>) -> Self {
@@ -56,7 +56,7 @@ impl Deeds {
 }
 
 /// Writes the queued entries to the audit log, for as long as the node runs.
-pub(crate) async fn work(member: Arc<Member>, Deeds(queue): Deeds) {
+pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): PendingAuditEntries) {
     let mut queue = queue.lock_owned().await;
     let Queue { receiver, batch } = &mut *queue;
     while !batch.is_empty() || receiver.recv_many(batch, BATCH_MAX).await > 0 {
@@ -142,7 +142,11 @@ pub(crate) fn change(
         ),
         Payload::Register(registration) => {
             let groups = registration.groups.join(", ");
-            let details = format!("owner {}; groups {groups}; until {}", registration.owner, date(registration.expires_ms));
+            let details = format!(
+                "owner {}; groups {groups}; until {}",
+                registration.owner,
+                date(registration.expires_ms)
+            );
             ("registerAgent", registration.name.clone(), details)
         }
         Payload::Invite(invite) => {
@@ -227,7 +231,11 @@ fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: Str
     } else {
         format!("until {}", date(decision.until_ms))
     };
-    let parts = [sanitize_text(v1::Approved::in_words(&decision.what)), until, decision.reason.clone()];
+    let parts = [
+        sanitize_text(v1::Approved::in_words(&decision.what)),
+        until,
+        decision.reason.clone(),
+    ];
     v1::AuditLeaf {
         principal: id(command.principal),
         client_key: command
@@ -283,7 +291,8 @@ fn describe_changes(update: &v1::ChangePrincipal) -> String {
     let text = |what, text: &String| (!text.is_empty()).then(|| format!("{what} {text}"));
     let changed = [
         update.resume.then(|| "resumed".to_owned()),
-        update.groups
+        update
+            .groups
             .as_ref()
             .map(|groups| format!("groups {}", groups.names.join(", "))),
         (update.expires_ms != 0).then(|| format!("until {}", date(update.expires_ms))),

@@ -72,7 +72,9 @@ pub(crate) async fn verify_outcome(
     let unrecorded = Code::from_number(code).is_some_and(may_leave_no_record);
     let timeout = if unrecorded { JUDGE_TIMEOUT } else { APPLY_TIMEOUT };
     // The other node may have logged the command, even if this node cannot confirm that.
-    wait_for_index(member, reported.index, timeout).await.map_err(|_| unknown())?;
+    wait_for_index(member, reported.index, timeout)
+        .await
+        .map_err(|_| unknown())?;
     if unrecorded {
         // No node records such a refusal. If the other node has invented it, it could still log the command later.
         let own = judge(member, payload).map_err(broken)?;

@@ -65,7 +65,8 @@ fn stored(local: &Local) -> Result<Vec<v1::BootKeys>, Fault> {
         rule: "a node reads the statements of its own boots",
     };
     let stored = local.scan(&[STATEMENT], None, usize::MAX).map_err(|_| BROKEN)?;
-    stored.into_iter()
+    stored
+        .into_iter()
         .map(|(_, bytes)| v1::BootKeys::decode(bytes).map_err(|_| BROKEN))
         .collect()
 }

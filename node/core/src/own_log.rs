@@ -45,8 +45,8 @@ async fn verify_log(member: &Member) -> Result<(), String> {
             hashes.map_err(|fault| fault.to_string())?,
         );
         for (offset, leaf) in page.iter().enumerate() {
-            last_boot =
-                verify_entry(member.node, leaf, hashes.get(offset), &boots, last_boot).map_err(|why| format!("entry {at} {why}"))?;
+            last_boot = verify_entry(member.node, leaf, hashes.get(offset), &boots, last_boot)
+                .map_err(|why| format!("entry {at} {why}"))?;
             at += 1;
         }
         if page.is_empty() && at < end {
@@ -58,7 +58,13 @@ async fn verify_log(member: &Member) -> Result<(), String> {
 }
 
 /// Checks one entry, and returns its boot counter. `last_boot` is the boot counter of the previous entry.
-fn verify_entry(node: u16, bytes: &Bytes, hash: Option<&Hash>, boots: &BTreeSet<u64>, last_boot: u64) -> Result<u64, &'static str> {
+fn verify_entry(
+    node: u16,
+    bytes: &Bytes,
+    hash: Option<&Hash>,
+    boots: &BTreeSet<u64>,
+    last_boot: u64,
+) -> Result<u64, &'static str> {
     if hash.is_some_and(|hash| *hash != leaf_hash(bytes)) {
         return Err("was changed");
     }

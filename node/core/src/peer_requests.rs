@@ -25,7 +25,7 @@ use symbolon_wire::v1::{self, peer_request, peer_response};
 
 /// The reason why a node's connection is rejected.
 #[derive(Debug)]
-pub enum NotIntroduced {
+pub enum IntroductionError {
     /// The peer is not the node that it claims to be, or this node no longer talks to it.
     Stranger,
     /// The peer is rejected with this encoded response, which tells it why.
@@ -54,24 +54,24 @@ pub fn welcome() -> Bytes {
 /// message. `tls_key` is the key of that certificate.
 ///
 /// # Errors
-/// [`NotIntroduced`].
+/// [`IntroductionError`].
 pub fn introduced(
     member: &Member,
     certified: u16,
     tls_key: &VerifyingKey,
     message: &v1::PeerRequest,
-) -> Result<v1::BootKeys, NotIntroduced> {
+) -> Result<v1::BootKeys, IntroductionError> {
     let Some(peer_request::Kind::Gossip(v1::Gossip {
         boot: Some(statement), ..
     })) = &message.kind
     else {
-        return Err(NotIntroduced::Stranger);
+        return Err(IntroductionError::Stranger);
     };
     let Some(VerifiedBootStatement { node, boot, .. }) = member.cache_boot(statement) else {
         return Err(reject_outdated_roster(member, statement));
     };
     if node != certified {
-        return Err(NotIntroduced::Stranger);
+        return Err(IntroductionError::Stranger);
     }
     let newer = member.fences.superseding(node, &BootId::of(statement));
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
@@ -89,11 +89,11 @@ pub fn introduced(
         newer.map(after_boot::replaced)
     };
     if let Some(refusal) = refusal {
-        return Err(NotIntroduced::Told(refusal));
+        return Err(IntroductionError::Told(refusal));
     }
     let applied = member.shown.load().boots.get(&node).map_or(0, |boot| boot.counter);
     if boot.tls_key != *tls_key || boot.counter < applied || node == member.node || member.is_excluded(node) {
-        return Err(NotIntroduced::Stranger);
+        return Err(IntroductionError::Stranger);
     }
     Ok(statement.clone())
 }
@@ -168,7 +168,7 @@ fn with_secret(result: peer_response::Result, secret: &SecretBytes) -> Bytes {
 
 /// Builds the rejection for a node that was offline while others were replaced. It contains the steps from that node's
 /// roster to the newest one.
-fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> NotIntroduced {
+fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> IntroductionError {
     let known = check_boot(&member.rosters, member.provider.as_ref(), statement);
     let earlier = member.rosters.of_hash(&statement.roster_hash);
     match (known, earlier) {
@@ -178,8 +178,8 @@ fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> NotIntro
                 steps,
                 successor: None,
             }));
-            NotIntroduced::Told(v1::PeerResponse { result }.encode_to_vec().into())
+            IntroductionError::Told(v1::PeerResponse { result }.encode_to_vec().into())
         }
-        _ => NotIntroduced::Stranger,
+        _ => IntroductionError::Stranger,
     }
 }

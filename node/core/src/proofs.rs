@@ -155,7 +155,7 @@ impl Answering<'_> {
                 let own = own_boots::all(&member.local, &view, node).map_err(broken)?;
                 Box::new(own.into_iter().rev().map(Ok))
             } else {
-                Box::new(query::boots_back(&view, node).take(BOOTS_SEARCHED_MAX))
+                Box::new(query::boots_newest_first(&view, node).take(BOOTS_SEARCHED_MAX))
             };
             for statement in statements {
                 if signers.is_empty() && leaf_boot.is_none() {

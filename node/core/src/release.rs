@@ -8,7 +8,7 @@ use crate::requests::Client;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_consensus::{Sample, Unapplied};
+use symbolon_consensus::{Sample, UnappliedEntry};
 use symbolon_crypto::Hash;
 use symbolon_custody::caller::Caller;
 use symbolon_custody::freshness::{Deadline, Interest, harmless};
@@ -234,7 +234,7 @@ pub(crate) async fn catch_up(
     let sample: Sample = progress.sample();
     let skip = dependencies.is_some_and(|dependencies| {
         let interest = dependencies.interest();
-        let check = |entry: &Unapplied| harmless(entry.kind, &entry.payload, &interest);
+        let check = |entry: &UnappliedEntry| harmless(entry.kind, &entry.payload, &interest);
         member.consensus.all_unapplied(sample, check)
     });
     let time_left = || Duration::from_millis(deadline.left_ms(member.host.boot_ms()));
@@ -291,7 +291,8 @@ pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
         let notable = Vec::from_iter(rulings.iter().filter_map(Ruling::news));
         match gate::record(member.audit.as_ref(), rulings).await {
             Ok(recorded) => {
-                notable.into_iter()
+                notable
+                    .into_iter()
                     .for_each(|(leaf, missing)| member.rights.recorded(leaf, missing));
                 finish_group(&member, recorded.into_iter().zip(waiting)).await;
             }
@@ -410,7 +411,7 @@ impl Releases {
 
 fn still_allowed(member: &Member, read: &Read, permit: &gate::Permit) -> bool {
     let ruled = member.with_scene(|scene, _| read.rule(scene));
-    matches!(ruled, Ok(Ok(ruling)) if permit.stands_by(&ruling))
+    matches!(ruled, Ok(Ok(ruling)) if permit.is_confirmed_by(&ruling))
 }
 
 /// Decrypts the fragment for a permitted read. Returns the unsigned reply, the fragment, and the leaf hashes of the

@@ -10,7 +10,7 @@ use std::time::Duration;
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::{Fragment, Helper, Repair, RepairPart, helper_sets};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_custody::repair::Regained;
+use symbolon_custody::repair::RepairedFragment;
 use symbolon_state::query;
 use symbolon_state::records::VersionRecord;
 use symbolon_wire::ids::SecretId;
@@ -65,12 +65,12 @@ struct FragmentRepair {
     tried: Vec<HelperSetResult>,
     /// The helpers that cannot help with this fragment.
     refused: BTreeSet<u16>,
-    regained: Option<Regained>,
+    regained: Option<RepairedFragment>,
 }
 
 impl FragmentRepair {
     fn is_proven(&self) -> bool {
-        matches!(self.regained, Some(Regained::Proven(_)))
+        matches!(self.regained, Some(RepairedFragment::Proven(_)))
     }
 
     /// Returns each set of helpers that was tried, and whether it produced the right s_r, or `None` until a fragment is
@@ -144,7 +144,7 @@ impl RepairRun {
             if let Some(fragment) = attempt.regained.filter(|_| proven || !missing.unproven) {
                 regained += 1;
                 // The receiver is gone only while the node stops.
-                let _ = events.send(FragmentEvent::Regained(missing.clone(), fragment));
+                let _ = events.send(FragmentEvent::RepairedFragment(missing.clone(), fragment));
             }
         }
         regained
@@ -233,7 +233,7 @@ impl RepairRun {
             };
             match holder.take_back(&record, &session, &fragment) {
                 Ok(regained) => {
-                    let proven = matches!(regained, Regained::Proven(_));
+                    let proven = matches!(regained, RepairedFragment::Proven(_));
                     if attempt.regained.is_none() || proven {
                         attempt.regained = Some(regained);
                     }
@@ -252,7 +252,12 @@ impl RepairRun {
     /// Identifies a helper that sends wrong parts. If some sets produced a right fragment and others a wrong one, this
     /// tries all sets, and blames the helper with whom the fragment is always wrong and without whom it is always
     /// right.
-    async fn identify_faulty_helper(&mut self, member: &Member, missing: &[MissingFragment], attempts: &mut [FragmentRepair]) {
+    async fn identify_faulty_helper(
+        &mut self,
+        member: &Member,
+        missing: &[MissingFragment],
+        attempts: &mut [FragmentRepair],
+    ) {
         let contradicts = |attempt: &FragmentRepair| {
             let verdicts = attempt.verdicts().unwrap_or_default();
             verdicts.iter().any(|(_, right)| !right)
@@ -266,12 +271,14 @@ impl RepairRun {
         let (single_missing, single_attempt) = (std::slice::from_ref(missing), std::slice::from_mut(attempt));
         for set in self.sets.clone() {
             let untried = |attempt: &FragmentRepair| attempt.tried.iter().all(|tried| tried.set != set);
-            self.round(member, single_missing, single_attempt, (&set, false), untried).await;
+            self.round(member, single_missing, single_attempt, (&set, false), untried)
+                .await;
         }
         let verdicts = attempt.verdicts().unwrap_or_default();
         let tried_all_sets = verdicts.len() == self.sets.len();
         let mut helpers = self.helpers.keys();
-        let liar = helpers.find(|node| tried_all_sets && verdicts.iter().all(|(set, right)| set.contains(node) != *right));
+        let liar =
+            helpers.find(|node| tried_all_sets && verdicts.iter().all(|(set, right)| set.contains(node) != *right));
         match liar {
             Some(node) => tracing::error!(node, "a node gives wrong parts of fragments"),
             None => tracing::error!("one of the other nodes gave a wrong part of a fragment"),

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use symbolon_crypto::enc::sha256;
 use symbolon_custody::caller::Caller;
-use symbolon_custody::gate::{self, Scene, later_clock};
+use symbolon_custody::gate::{self, Scene, expiry_time_ms};
 use symbolon_policy::Action;
 use symbolon_state::approvals::{ActiveApproval, grants};
 use symbolon_state::records::PrincipalRecord;
@@ -152,7 +152,11 @@ impl Answering<'_> {
                 }
                 .encode_length_delimited_to_vec(),
             );
-            for suspension in principal.suspensions.iter().filter(|suspension| suspension.lasts(scene.log_time_ms)) {
+            for suspension in principal
+                .suspensions
+                .iter()
+                .filter(|suspension| suspension.lasts(scene.log_time_ms))
+            {
                 parts.extend(suspension.until_ms.to_be_bytes());
                 expiries.push(suspension.until_ms);
             }
@@ -163,7 +167,7 @@ impl Answering<'_> {
         let earliest = expiries.into_iter().filter(|end| *end != 0).min();
         PermissionSnapshot {
             known: Bytes::copy_from_slice(&sha256(&parts)),
-            expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(later_clock(scene)))),
+            expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(expiry_time_ms(scene)))),
             receives_events: news.is_some(),
         }
     }
@@ -184,7 +188,7 @@ impl Answering<'_> {
                 };
                 let holder = match holders.entry(id) {
                     Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => new.insert(query::principal(scene.view, id, later_clock(scene))?),
+                    Entry::Vacant(new) => new.insert(query::principal(scene.view, id, expiry_time_ms(scene))?),
                 };
                 let Some(Subject { record, approvals, .. }) = holder else {
                     continue;
@@ -214,8 +218,9 @@ impl Answering<'_> {
     pub(crate) async fn holders(&self, request: v1::HoldersRequest) -> Answer {
         self.fresh(request.min_index).await?;
         let reply = self.with_caller(|scene, Caller { subject, .. }| {
-            let is_named =
-                |record: &PrincipalRecord| record.name == request.name || record.name.rsplit('/').next() == Some(&request.name);
+            let is_named = |record: &PrincipalRecord| {
+                record.name == request.name || record.name.rsplit('/').next() == Some(&request.name)
+            };
             let (mut holders, mut page) = (Vec::new(), vec![subject.record.clone()]);
             if subject.is_approver() {
                 page = query::principals(scene.view, &[], PRINCIPALS_PER_BATCH)?;
@@ -266,7 +271,7 @@ fn awaits_answer(scene: &Scene<'_>, approver: &Subject, attempt: &v1::Attempt, a
         return !covering.any(is_own);
     }
     // Once the approval has expired, it is too late to extend it.
-    let expires_soon = |active: &ActiveApproval| active.approval.expires_soon(later_clock(scene));
+    let expires_soon = |active: &ActiveApproval| active.approval.expires_soon(expiry_time_ms(scene));
     covering.clone().any(expires_soon) && !covering.any(|active| is_own(active) && !expires_soon(active))
 }
 

@@ -90,7 +90,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
         entries,
         bytes,
         last: 0,
-        grown: member.consensus.log_grown(),
+        grown: member.consensus.log_bytes_appended(),
         described: (0, Instant::now()),
         wanted: None,
     };
@@ -127,12 +127,15 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
                 }
             }
         }
-        let (applied, grown) = (member.shown.load().applied, member.consensus.log_grown());
+        let (applied, grown) = (member.shown.load().applied, member.consensus.log_bytes_appended());
         schedule.record_mark(newest.map_or(0, |meta| meta.index), grown);
         let is_leader = member.leads();
         let describing = member.consensus.progress().describing();
         let wanted = member.mark_wanted.swap(false, Ordering::Relaxed);
-        if is_leader && (schedule.is_due(describing, applied, grown) || wanted && schedule.allow_extra_mark(describing, Instant::now())) {
+        if is_leader
+            && (schedule.is_due(describing, applied, grown)
+                || wanted && schedule.allow_extra_mark(describing, Instant::now()))
+        {
             match submit::propose_here(&member, Kind::SnapshotMark.number(), Bytes::new()).await {
                 Ok(done) => schedule.record_mark(done.index, grown),
                 Err(refused) => tracing::warn!(why = refused.message, "no snapshot mark was set"),
@@ -172,7 +175,7 @@ fn sign_mark(member: &Arc<Member>, meta: &SnapshotMeta) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{DESCRIBE_GRACE_PERIOD, SLOWDOWN_WHILE_DESCRIBING, MarkSchedule, EXTRA_MARK_INTERVAL_MIN};
+    use super::{DESCRIBE_GRACE_PERIOD, EXTRA_MARK_INTERVAL_MIN, MarkSchedule, SLOWDOWN_WHILE_DESCRIBING};
     use std::time::{Duration, Instant};
 
     fn behind(last: u64, grown: u64) -> MarkSchedule {
@@ -195,7 +198,10 @@ mod tests {
             !schedule.allow_extra_mark(false, begun + DESCRIBE_GRACE_PERIOD - second),
             "others may still describe it"
         );
-        assert!(!schedule.allow_extra_mark(true, begun + DESCRIBE_GRACE_PERIOD), "this node does");
+        assert!(
+            !schedule.allow_extra_mark(true, begun + DESCRIBE_GRACE_PERIOD),
+            "this node does"
+        );
         assert!(schedule.allow_extra_mark(false, begun + DESCRIBE_GRACE_PERIOD));
         let described = begun + DESCRIBE_GRACE_PERIOD + second;
         schedule.record_described(300, described);

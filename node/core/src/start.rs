@@ -17,17 +17,17 @@ use crate::issuer_keys::{self, IssuerKeyFetcher, Platforms};
 
 use crate::clock_readings;
 use crate::feature_level;
-use crate::machine::{NodeMachine, ViewAdapter, nothing_shown};
+use crate::machine::{NodeMachine, ViewAdapter, empty_published_state};
 use crate::member::{Boot, Counters, Member, Standing};
-use crate::message_memory::Intake;
+use crate::message_memory::MemoryBudgets;
 use crate::old_clients::OldClients;
-use crate::operator_actions::{self, Deeds};
+use crate::operator_actions::{self, PendingAuditEntries};
 use crate::own_log;
 use crate::peers::{Peers, RaftTransport, SilenceFlag, number};
 use crate::rate_limits;
 use crate::release::{self, Releases};
 use crate::snapshot_marks;
-use crate::succession::{self, Legacy};
+use crate::succession::{self, Handover};
 use crate::tasks::Tasks;
 use crate::unseal_keys::{self, UnsealKeys};
 use crate::vouched;
@@ -140,7 +140,7 @@ pub struct Parts {
     /// Signs with the node's identity key, which is in the HSM token.
     pub identity: Arc<dyn Sign + Send + Sync>,
     /// The state handed over by the earlier member of this boot, if there was one.
-    pub legacy: Option<Legacy>,
+    pub legacy: Option<Handover>,
     /// The clocks and randomness of the machine.
     pub host: Arc<dyn Host>,
     /// The cryptographic provider for signature checks and encryption.
@@ -166,7 +166,7 @@ pub struct Parts {
     /// The archive for old audit entries, if one is configured.
     pub archive: Option<Archive>,
     /// Both ends of the queue that carries operators' actions to the audit log.
-    pub deeds: (mpsc::UnboundedSender<v1::AuditLeaf>, Deeds),
+    pub deeds: (mpsc::UnboundedSender<v1::AuditLeaf>, PendingAuditEntries),
     /// A description of the HSM token, for status.
     pub token: String,
     /// Fetches the keys of OIDC issuers.
@@ -206,7 +206,10 @@ pub async fn count_boot(store: &Store, node: u16) -> Result<u64, StartError> {
 pub(crate) async fn store_boot_counter(local: &Local, counter: u64) -> Result<(), StoreFault> {
     let counter = Bytes::copy_from_slice(&counter.to_be_bytes());
     local
-        .write_from_reserve(vec![LocalOp::Put(BOOT_COUNTER_KEY.to_vec(), counter)], Durability::Synced)
+        .write_from_reserve(
+            vec![LocalOp::Put(BOOT_COUNTER_KEY.to_vec(), counter)],
+            Durability::Synced,
+        )
         .await
 }
 
@@ -246,7 +249,11 @@ impl Member {
         let epochs = Arc::new(Epochs::of(&rosters)?);
         let roster = Arc::clone(&epochs.newest().roster);
         let node = boot.signer.node;
-        let (shown, boots_seen, silent) = (nothing_shown(), Arc::new(Boots::default()), SilenceFlag::default());
+        let (shown, boots_seen, silent) = (
+            empty_published_state(),
+            Arc::new(Boots::default()),
+            SilenceFlag::default(),
+        );
         let (snapshots, mark_wanted) = (Arc::new(Mutex::default()), Arc::default());
         let heads = Arc::new(Mutex::new(Heads::new(node, roster.threshold)));
         let (effects, effect_receiver) = mpsc::unbounded_channel();
@@ -313,7 +320,7 @@ impl Member {
             audit_witness,
             store,
             consensus,
-            intake: Intake::new(&roster),
+            intake: MemoryBudgets::new(&roster),
             fences,
             peers,
             copies: DuplicateProcesses::default(),
@@ -352,7 +359,12 @@ impl Member {
             #[cfg(feature = "sabotage")]
             malice,
         });
-        member.spawn_tasks(effect_receiver, decision_queue, audit_queue, (snapshot_entries, snapshot_bytes));
+        member.spawn_tasks(
+            effect_receiver,
+            decision_queue,
+            audit_queue,
+            (snapshot_entries, snapshot_bytes),
+        );
         Ok(member)
     }
 
@@ -361,7 +373,7 @@ impl Member {
         self: &Arc<Self>,
         effect_receiver: mpsc::UnboundedReceiver<Effect>,
         decision_queue: release::Queue,
-        audit_queue: Deeds,
+        audit_queue: PendingAuditEntries,
         (snapshot_entries, snapshot_bytes): (u64, u64),
     ) {
         let (member, tasks) = (|| Arc::clone(self), &self.tasks);
@@ -463,7 +475,11 @@ async fn disconnect_lost_nodes(member: &Member) {
 }
 
 /// Starts the work that applied entries call for.
-async fn handle_effects(member: Arc<Member>, mut effect_receiver: mpsc::UnboundedReceiver<Effect>, fragment_events: mpsc::UnboundedSender<FragmentEvent>) {
+async fn handle_effects(
+    member: Arc<Member>,
+    mut effect_receiver: mpsc::UnboundedReceiver<Effect>,
+    fragment_events: mpsc::UnboundedSender<FragmentEvent>,
+) {
     disconnect_lost_nodes(&member).await;
     let mut restarts = member.changes.restarts();
     loop {

@@ -5,7 +5,7 @@ use crate::machine::ViewAdapter;
 use crate::member::{Member, Standing, lock};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
-use symbolon_consensus::{Storage, StoreFault, Taking};
+use symbolon_consensus::{Storage, StoreFault, WriteKind};
 use symbolon_state::{Clock, levels};
 use symbolon_wire::{tls, v1};
 
@@ -95,9 +95,9 @@ pub fn status(member: &Member) -> v1::StatusReply {
 /// Describes the problem that keeps a running node from working, and how to fix it. Returns `None` if there is none.
 fn degraded_reason(member: &Member, standing: &Standing) -> Option<String> {
     let taking = match standing {
-        Standing::Serving => Taking::New,
+        Standing::Serving => WriteKind::New,
         // A booting node is degraded if it cannot store the entries that it has to catch up with.
-        Standing::Booting(_) => Taking::Replicated,
+        Standing::Booting(_) => WriteKind::Replicated,
         _ => return None,
     };
     if let Err(fault) = member.store.writable(taking) {

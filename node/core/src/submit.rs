@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_consensus::{self as consensus, ProposeError, Proposed};
+use symbolon_consensus::{self as consensus, AppliedProposal, ProposeError};
 use symbolon_crypto::Hash;
 use symbolon_custody::gate::clock_apart;
 use symbolon_state::entry::Kind;
@@ -41,7 +41,11 @@ pub(crate) async fn propose(member: &Arc<Member>, kind: Kind, payload: Bytes) ->
 }
 
 /// Proposes an entry like [`propose`], and also returns the node that answered.
-async fn propose_via_leader(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<(u16, v1::Submitted), v1::Error> {
+async fn propose_via_leader(
+    member: &Arc<Member>,
+    kind: Kind,
+    payload: Bytes,
+) -> Result<(u16, v1::Submitted), v1::Error> {
     for _ in 0..LEADER_ATTEMPTS {
         let leader = member.leader();
         match leader {
@@ -61,7 +65,7 @@ async fn propose_via_leader(member: &Arc<Member>, kind: Kind, payload: Bytes) ->
                     biased;
                     response = request => response,
                     // A killed leader never answers. Resending is safe: a command's nonce counts once.
-                    () = member.consensus.leader_left(member.seat(leader)), if kind == Kind::Command => continue,
+                    () = member.consensus.wait_for_leader_change(member.seat(leader)), if kind == Kind::Command => continue,
                 };
                 match response {
                     Ok(peer_response::Result::Submitted(submitted)) => return Ok((leader, submitted)),
@@ -110,7 +114,7 @@ pub(crate) fn require_feature_level(member: &Member, needed: u32) -> Result<(), 
 /// Proposes an entry that another node has forwarded, if its kind may be forwarded.
 pub(crate) async fn propose_forwarded(member: &Arc<Member>, propose: v1::Propose) -> Result<v1::Submitted, v1::Error> {
     let kind = u16::try_from(propose.kind).unwrap_or(u16::MAX);
-    if !Kind::from_number(kind).is_some_and(Kind::is_handed_on) {
+    if !Kind::from_number(kind).is_some_and(Kind::may_be_forwarded) {
         let message = format!("entries of kind {kind} are not proposed for other nodes");
         return Err(error(Code::Malformed, message, "update the node that sent it"));
     }
@@ -130,7 +134,10 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
     require_feature_level(member, levels::needed_for_size(bytes.len()))?;
     if kind == Kind::Command.number() {
         check_field_count(&bytes)?;
-        if let Some(answer) = unlogged::immediate_response(member, &bytes).await.map_err(crate::release::broken)? {
+        if let Some(answer) = unlogged::immediate_response(member, &bytes)
+            .await
+            .map_err(crate::release::broken)?
+        {
             return Ok(answer);
         }
     }
@@ -160,7 +167,11 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
 /// Builds the response to a client's command. A repeated command is reported at the index where it was first applied.
 /// If this node does not know the chain value there, because it has installed a later snapshot, it reports the
 /// repetition's own index, which is equally true.
-fn submitted(proposed: &Proposed, outcome: v1::Outcome, chain_at: impl FnOnce(u64) -> Option<Hash>) -> v1::Submitted {
+fn submitted(
+    proposed: &AppliedProposal,
+    outcome: v1::Outcome,
+    chain_at: impl FnOnce(u64) -> Option<Hash>,
+) -> v1::Submitted {
     let first = outcome.repeated.then(|| chain_at(outcome.index)).flatten();
     let (index, chain) = first.map_or((proposed.index, proposed.chain), |chain| (outcome.index, chain));
     v1::Submitted {
@@ -369,8 +380,8 @@ fn confirmations(member: &Member, (secret, version): (SecretId, u64), index: u64
 mod tests {
     use super::*;
 
-    fn done() -> Proposed {
-        Proposed {
+    fn done() -> AppliedProposal {
+        AppliedProposal {
             index: 90,
             term: 3,
             chain: [9; 32],

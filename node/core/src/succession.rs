@@ -12,7 +12,7 @@ use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use symbolon_consensus::{Durability, Standpoint};
+use symbolon_consensus::{Durability, TermAndLogEnd};
 use symbolon_crypto::provider::{AwsLc, Provider};
 use symbolon_crypto::sign::Sign;
 use symbolon_state::entry::Kind;
@@ -36,9 +36,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The state that a member hands over to the next member of the same boot.
-pub struct Legacy {
+pub struct Handover {
     /// The log position that the other nodes reported at boot, or `None` if they have not reported it yet.
-    pub(crate) bars: Option<Standpoint>,
+    pub(crate) bars: Option<TermAndLogEnd>,
     /// The recent changes, for watches, and the log index up to which they are complete.
     pub(crate) changes: (Arc<Changes>, u64),
     /// The sequence number of the member's last clock reading.
@@ -177,7 +177,10 @@ pub(crate) async fn sign_for(member: &Arc<Member>, signed: v1::SuccessorSigned) 
         return Err(error(Code::Overloaded, message, "try again after a pause"));
     }
     if !next.is_signed_by(signature, member.provider.as_ref()) {
-        let message = format!("this is no signature of node {} on roster {}", signature.node, signed.version);
+        let message = format!(
+            "this is no signature of node {} on roster {}",
+            signature.node, signed.version
+        );
         return Err(error(Code::BadSignature, message, ""));
     }
     if next.unsigned().iter().any(|node| u32::from(*node) == signature.node) {
@@ -262,14 +265,14 @@ impl Member {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn hand_over(&self, initial: &Rosters) -> Result<(Rosters, Boot, Legacy), StartError> {
+    pub async fn hand_over(&self, initial: &Rosters) -> Result<(Rosters, Boot, Handover), StartError> {
         self.stop().await;
         let rosters = known_rosters(&self.store, initial)?;
         if rosters.newest().node(self.node).is_none() {
             return Err(StartError::Replaced);
         }
         let boot = self.boot.for_roster(rosters.newest(), self.identity.as_ref())?;
-        let legacy = Legacy {
+        let legacy = Handover {
             bars: self.consensus.bars(),
             changes: (Arc::clone(&self.changes), self.shown.load().applied),
             reading_sequence: self.reading_sequence.load(Ordering::Relaxed),

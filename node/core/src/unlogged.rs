@@ -4,7 +4,7 @@
 use crate::machine::ViewAdapter;
 use crate::member::Member;
 use bytes::Bytes;
-use symbolon_state::{Fault, Rules, told_without_record};
+use symbolon_state::{Fault, Rules, outcome_without_record};
 use symbolon_wire::v1;
 
 /// Returns the immediate response to a command, or `None` if the command must be logged.
@@ -35,7 +35,7 @@ pub(crate) fn judge(member: &Member, payload: &Bytes) -> Result<Option<v1::Submi
     };
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
-    let Some(outcome) = told_without_record(&view, rules, shown.log_time_ms, payload.clone())? else {
+    let Some(outcome) = outcome_without_record(&view, rules, shown.log_time_ms, payload.clone())? else {
         return Ok(None);
     };
     let index = if outcome.repeated { outcome.index } else { shown.applied };

@@ -33,9 +33,9 @@ pub trait UnsealKeys: Send + Sync + 'static {
 
 /// The [`UnsealKeys`] of a node that its HSM token alone unseals.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct TokenAlone;
+pub struct NoUnsealKeys;
 
-impl UnsealKeys for TokenAlone {
+impl UnsealKeys for NoUnsealKeys {
     fn status(&self) -> Option<v1::UnsealStatus> {
         None
     }
@@ -76,7 +76,10 @@ pub(crate) async fn catch_up(member: &Arc<Member>) {
     let answers: Vec<Bytes> = join_all(requests).await.into_iter().flatten().collect();
     let count_holders = |keys: &Bytes| answers.iter().filter(|answer| *answer == keys).count();
     let offered = answers.iter().filter(|keys| !keys.is_empty());
-    let Some((keys, count)) = offered.map(|keys| (keys, count_holders(keys))).max_by_key(|(_, count)| *count) else {
+    let Some((keys, count)) = offered
+        .map(|keys| (keys, count_holders(keys)))
+        .max_by_key(|(_, count)| *count)
+    else {
         return;
     };
     let Ok(keys) = v1::UnsealKeys::decode(keys.clone()) else {

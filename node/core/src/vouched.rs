@@ -38,7 +38,10 @@ pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFaul
         snapshots,
         ..v1::Gossip::default()
     };
-    let record = vec![LocalOp::Put(SNAPSHOT_SIGNATURES_KEY.to_vec(), evidence.encode_to_vec().into())];
+    let record = vec![LocalOp::Put(
+        SNAPSHOT_SIGNATURES_KEY.to_vec(),
+        evidence.encode_to_vec().into(),
+    )];
     member
         .store
         .local()

@@ -38,7 +38,11 @@ struct WatchEvaluation {
 impl WatchEvaluation {
     /// Returns whether there is a reason to respond immediately: a denial, an error or a change.
     fn should_respond(&self) -> bool {
-        self.ruling.refuses() || self.watch_result.as_ref().map_or(true, |reply| !reply.changes.is_empty())
+        self.ruling.refuses()
+            || self
+                .watch_result
+                .as_ref()
+                .map_or(true, |reply| !reply.changes.is_empty())
     }
 
     fn upto(&self) -> Option<u64> {

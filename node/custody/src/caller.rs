@@ -1,7 +1,7 @@
 //! Identifies the principal behind a request, and the key that it used. The caller is looked up for each decision, in
 //! the state that the decision is based on, so that an open connection does not outlive a revocation.
 
-use crate::gate::{Scene, later_clock};
+use crate::gate::{Scene, expiry_time_ms};
 use crate::login::Login;
 use symbolon_crypto::Hash;
 use symbolon_state::{Fault, Subject, query};
@@ -22,7 +22,7 @@ impl Caller {
     /// # Errors
     /// [`Fault`].
     pub fn find(scene: &Scene<'_>, client_key: &Hash, login: Option<&Login>) -> Result<Option<Self>, Fault> {
-        let registered = query::principal_by_key(scene.view, client_key, later_clock(scene))?;
+        let registered = query::principal_by_key(scene.view, client_key, expiry_time_ms(scene))?;
         let subject = match (registered, login) {
             (None, Some(login)) => login.subject(scene)?,
             (Some(registered), Some(login)) => Some(Subject {

@@ -224,7 +224,10 @@ impl Heads {
         }
         let index = received.head.index;
         let node_heads = self.signed.entry(node).or_default();
-        if let Some(StoredHead { announcement: first, .. }) = node_heads.get(&index) {
+        if let Some(StoredHead {
+            announcement: first, ..
+        }) = node_heads.get(&index)
+        {
             let same = first.head.chain == received.head.chain;
             #[cfg(feature = "sabotage")]
             let same = same || symbolon_sabotage::Bug::EquivocationIgnored.on();
@@ -240,11 +243,20 @@ impl Heads {
             self.exclude(node, first, received);
             return finding;
         }
-        node_heads.insert(index, StoredHead { announcement: received, compared: false });
+        node_heads.insert(
+            index,
+            StoredHead {
+                announcement: received,
+                compared: false,
+            },
+        );
         if node_heads.len() > HEADS_PER_NODE {
             // Keep the heads that show that the logs differ, or that they agree.
             let evidence_indices = [self.differing.get(&node), self.agreed.get(&node)];
-            let oldest = node_heads.keys().find(|index| !evidence_indices.contains(&Some(*index))).copied();
+            let oldest = node_heads
+                .keys()
+                .find(|index| !evidence_indices.contains(&Some(*index)))
+                .copied();
             oldest.map(|oldest| node_heads.remove(&oldest));
         }
         match own_chain(index) {
@@ -347,7 +359,10 @@ impl Heads {
             .excluded
             .values()
             .flat_map(|(first, second)| [first.clone(), second.clone()]);
-        newest.map(|stored| stored.announcement.clone()).chain(evidence).collect()
+        newest
+            .map(|stored| stored.announcement.clone())
+            .chain(evidence)
+            .collect()
     }
 }
 

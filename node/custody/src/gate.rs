@@ -142,7 +142,7 @@ enum Verdict {
 impl Ruling {
     /// Returns the hash of the record that would be released, or `None` for any other verdict. The second evaluation
     /// before a release compares it (docs/specs/release.md, step 6).
-    pub fn release_of(&self) -> Option<&[u8]> {
+    pub fn released_record_hash(&self) -> Option<&[u8]> {
         match &self.verdict {
             Verdict::Release(record) => Some(&record.record_hash),
             Verdict::Answer(_) | Verdict::Refuse(_) => None,
@@ -196,12 +196,12 @@ impl Permit {
     }
 
     /// Returns whether a second evaluation of the request has the same result (docs/specs/release.md).
-    pub fn stands_by(&self, second: &Ruling) -> bool {
+    pub fn is_confirmed_by(&self, second: &Ruling) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::SecondLookSkipped.on() {
             return true;
         }
-        second.release_of() == Some(self.record_hash())
+        second.released_record_hash() == Some(self.record_hash())
     }
 }
 
@@ -330,8 +330,10 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
         }
     };
     if has_mark(asker.purpose, EXTENSION_MARK) {
-        let now_ms = later_clock(scene);
-        subject.approvals.retain(|granted| !granted.approval.expires_soon(now_ms));
+        let now_ms = expiry_time_ms(scene);
+        subject
+            .approvals
+            .retain(|granted| !granted.approval.expires_soon(now_ms));
     }
     let access = access(scene, asker, &subject, Action::Read, Some(path), false);
     let decision = access.decide(scene.policies);
@@ -416,7 +418,7 @@ pub fn clock_apart(clock_ms: u64, clocks_ms: u64) -> Option<String> {
 }
 
 /// Returns the later of log time and the local clock, so that anything that has expired by either counts as expired.
-pub fn later_clock(scene: &Scene<'_>) -> u64 {
+pub fn expiry_time_ms(scene: &Scene<'_>) -> u64 {
     scene.log_time_ms.max(scene.local_time_ms)
 }
 
@@ -476,7 +478,7 @@ fn begin_ruling(scene: &Scene<'_>, asker: &Asker<'_>, action: Action, resource: 
         let owner = query::owner(scene.view, asker.client_key)?;
         let refusal = match (&owner, asker.login) {
             (None, Some(login)) => login.expiry_refusal(),
-            _ => inactive_key_refusal(owner.as_ref(), later_clock(scene)),
+            _ => inactive_key_refusal(owner.as_ref(), expiry_time_ms(scene)),
         };
         if let Some(owner) = owner {
             (leaf.principal, leaf.principal_name) = (owner.id, owner.name);
@@ -597,7 +599,7 @@ fn find_visible_version(
     let number = if version == 0 { secret.latest } else { version };
     let stored: Option<(VersionRecord, VersionState)> = query::version(scene.view, id, number)?;
     Ok(stored
-        .filter(|(_, state)| visible(state, later_clock(scene)))
+        .filter(|(_, state)| visible(state, expiry_time_ms(scene)))
         .map(|(record, _)| (id, record)))
 }
 
@@ -679,7 +681,7 @@ fn denied(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Refusa
     if subject.kind == PrincipalKind::Job {
         if action.at_apply() {
             because.clear();
-        } else if job::is_by_outsiders(&subject.record.groups) {
+        } else if job::is_open_to_outside_contributors(&subject.record.groups) {
             because.push("outsiders can start this job, and no policy allows such jobs".to_owned());
         }
     }

@@ -2,7 +2,7 @@
 //! nothing to the log. Each decision checks the login again, so an open connection does not outlive its token, the key
 //! that signed the token, or the issuer.
 
-use crate::gate::{Refusal, Scene, later_clock};
+use crate::gate::{Refusal, Scene, expiry_time_ms};
 use bytes::Bytes;
 use std::sync::Arc;
 use symbolon_crypto::Hash;
@@ -33,7 +33,7 @@ pub struct Login {
 
 /// The reason why a login with an OIDC token is refused.
 #[derive(Debug)]
-pub enum NotIn {
+pub enum LoginRefusal {
     /// Too few nodes know the key that signed the token. They may fetch it soon.
     NewKey {
         /// The issuer's id.
@@ -61,14 +61,17 @@ pub fn log_in(
     roster: &Roster,
     client_key: &Hash,
     token: &str,
-) -> Result<Result<Login, NotIn>, Fault> {
-    let refused = |reason: String, next: &str| Ok(Err(NotIn::Refused(refusal(&reason, next))));
+) -> Result<Result<Login, LoginRefusal>, Fault> {
+    let refused = |reason: String, next: &str| Ok(Err(LoginRefusal::Refused(refusal(&reason, next))));
     let token = match Token::read(token) {
         Ok(token) => token,
         Err(error) => return refused(error.to_string(), "pass on the token exactly as the platform issued it"),
     };
     let all_issuers = issuers::all(scene.view)?;
-    let Some(issuer) = all_issuers.iter().find(|issuer| !issuer.removed && issuer.set.url == token.issuer) else {
+    let Some(issuer) = all_issuers
+        .iter()
+        .find(|issuer| !issuer.removed && issuer.set.url == token.issuer)
+    else {
         let reason = format!("no operator has accepted its issuer, {}", printable(&token.issuer));
         return refused(reason, "an operator can accept it: symbolon issuer add");
     };
@@ -86,7 +89,7 @@ pub fn log_in(
         );
         return refused(reason, "request a token with that audience");
     }
-    let now_s = later_clock(scene) / 1000;
+    let now_s = expiry_time_ms(scene) / 1000;
     if token.expires_s <= now_s {
         let reason = format!("it expired {} s ago", now_s - token.expires_s);
         return refused(reason, "request a new one");
@@ -100,7 +103,7 @@ pub fn log_in(
     let mut candidate_keys = trusted.into_iter().filter(|key| token.may_be_signed_by(key)).peekable();
     if candidate_keys.peek().is_none() {
         let reason = format!("too few nodes know the {} key that signed it", issuer.set.name);
-        return Ok(Err(NotIn::NewKey {
+        return Ok(Err(LoginRefusal::NewKey {
             issuer: issuer.set.id.clone(),
             refusal: refusal(
                 &reason,
@@ -129,11 +132,11 @@ pub fn log_in(
     };
     // Together with a registered key, a token is a second factor and needs no policy of its own.
     if scene.policies.names_job(&login.job.groups)
-        || symbolon_state::query::principal_by_key(scene.view, client_key, later_clock(scene))?.is_some()
+        || symbolon_state::query::principal_by_key(scene.view, client_key, expiry_time_ms(scene))?.is_some()
     {
         return Ok(Ok(login));
     }
-    Ok(Err(NotIn::Unnamed {
+    Ok(Err(LoginRefusal::Unnamed {
         refusal: login.no_policy_refusal(),
         login: Box::new(login),
     }))
@@ -163,8 +166,9 @@ impl Login {
         let trusts = |issuer: &Issuer| issuer.trusts(&self.signed_by, self.threshold);
         #[cfg(feature = "sabotage")]
         let trusts = |issuer: &Issuer| trusts(issuer) || symbolon_sabotage::Bug::LoginOutlivesKey.on();
-        let is_issuer_unchanged = issuer.is_some_and(|issuer| trusts(&issuer) && without_keys(&issuer) == self.issuer_settings);
-        if !is_issuer_unchanged || self.expires_ms <= later_clock(scene) {
+        let is_issuer_unchanged =
+            issuer.is_some_and(|issuer| trusts(&issuer) && without_keys(&issuer) == self.issuer_settings);
+        if !is_issuer_unchanged || self.expires_ms <= expiry_time_ms(scene) {
             return Ok(None);
         }
         Ok(Some(Subject {
@@ -211,7 +215,7 @@ impl Login {
 
     fn no_policy_refusal(&self) -> Refusal {
         let name = &self.job.name;
-        let (message, next) = match job::is_by_outsiders(&self.job.groups) {
+        let (message, next) = match job::is_open_to_outside_contributors(&self.job.groups) {
             true => (
                 format!("outsiders can start this job of {name}, and no policy allows that"),
                 "let another event start it; or, if its code cannot be changed by them: symbolon allow --also-by-outsiders",

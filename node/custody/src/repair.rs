@@ -14,7 +14,7 @@ use symbolon_state::{Fault, dealing_of};
 
 /// A fragment that this node recovered through a repair, sealed for storage.
 #[derive(Debug)]
-pub enum Regained {
+pub enum RepairedFragment {
     /// The fragment matches its commitment, so it is the one that was dealt.
     Proven(SealedFragment),
     /// The fragment does not match its commitment. Either an older client dealt the value, and the fragment is right
@@ -67,7 +67,12 @@ impl Holder {
     ///
     /// # Errors
     /// [`Fault`] if the stored dealing cannot be read.
-    pub fn take_back(&self, record: &VersionRecord, session: &Hash, fragment: &Fragment) -> Result<Regained, Fault> {
+    pub fn take_back(
+        &self,
+        record: &VersionRecord,
+        session: &Hash,
+        fragment: &Fragment,
+    ) -> Result<RepairedFragment, Fault> {
         let broken = Fault::Broken {
             rule: "an own fragment can be sealed",
         };
@@ -78,10 +83,10 @@ impl Holder {
         let (aead, storage_key) = (self.provider(), self.storage_key());
         if proven {
             let sealed = seal_own_fragment(aead, storage_key, place.0, place.1, fragment);
-            return Ok(Regained::Proven(sealed.map_err(|_| broken)?));
+            return Ok(RepairedFragment::Proven(sealed.map_err(|_| broken)?));
         }
         let sealed = seal_unproven_fragment(aead, storage_key, place, session, fragment).map_err(|_| broken)?;
-        Ok(Regained::Unproven([&session[..], &sealed].concat().into()))
+        Ok(RepairedFragment::Unproven([&session[..], &sealed].concat().into()))
     }
 
     /// Releases a fragment like [`Holder::release`], but one that no commitment proves.

@@ -24,20 +24,20 @@ pub const NOTE_BYTES_MAX: usize = 512;
 /// The witness's persistent storage. Everything is durable when a call returns.
 pub trait Memory {
     /// Replaces the remembered note of a log with its newest one.
-    fn remember(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NotRemembered>> + Send;
+    fn remember(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
     /// Keeps two notes of a log that contradict each other.
     fn keep_fork(
         &self,
         log: u16,
         first: Bytes,
         second: Bytes,
-    ) -> impl Future<Output = Result<(), NotRemembered>> + Send;
+    ) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
 }
 
 /// The error for a note that could not be stored. Nothing is cosigned in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("what is cosigned cannot be remembered: {reason}")]
-pub struct NotRemembered {
+pub struct NoteNotStored {
     /// The error message from storage.
     pub reason: String,
 }
@@ -72,7 +72,7 @@ pub enum Refused {
     Forked,
     /// The offered note cannot be stored, so it is not cosigned.
     #[error(transparent)]
-    Memory(#[from] NotRemembered),
+    Memory(#[from] NoteNotStored),
 }
 
 /// The name, key and time with which a cosignature is made.
@@ -130,7 +130,10 @@ impl Witness {
     /// Returns the stored note of a log, or empty bytes if there is none.
     #[must_use]
     pub fn known(&self, log: u16) -> Bytes {
-        self.last_cosigned.get(&log).map(|stored| stored.note.clone()).unwrap_or_default()
+        self.last_cosigned
+            .get(&log)
+            .map(|stored| stored.note.clone())
+            .unwrap_or_default()
     }
 
     /// Answers an offer of the node `log`, whose notes must be signed by `key`. Offers are handled one after the other:
@@ -211,13 +214,13 @@ pub fn proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
 
 /// A checkpoint of the node's own log, while cosignatures are collected.
 #[derive(Debug, Clone)]
-pub struct Collecting {
+pub struct CosignatureCollector {
     cluster: ClusterId,
     note: String,
     cosigners: Vec<u16>,
 }
 
-impl Collecting {
+impl CosignatureCollector {
     /// Starts with a note of the node's own log.
     #[must_use]
     pub fn new(cluster: ClusterId, note: String) -> Self {

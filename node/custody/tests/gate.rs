@@ -43,7 +43,7 @@ fn a_permitted_read_leads_to_a_grant_for_that_version() {
     let expected = stage.record(1);
     for version in [0, 1] {
         let ruling = stage.rule(&stage.ask(), PATH, version);
-        assert_eq!(ruling.release_of(), Some(expected.record_hash.as_ref()));
+        assert_eq!(ruling.released_record_hash(), Some(expected.record_hash.as_ref()));
         let (Recorded::Permitted(permit, receipt), leaf) = recorded(ruling) else {
             panic!("it is permitted");
         };
@@ -235,8 +235,8 @@ fn every_refusal_has_its_code_and_leaves_a_leaf_that_says_so() {
 fn a_refused_ruling_would_release_nothing() {
     let mut stage = Stage::new();
     let ask = stranger(&mut stage);
-    assert_eq!(stage.rule(&ask, PATH, 0).release_of(), None);
-    assert_eq!(stage.rule(&guest(&stage), PATH, 0).release_of(), None);
+    assert_eq!(stage.rule(&ask, PATH, 0).released_record_hash(), None);
+    assert_eq!(stage.rule(&guest(&stage), PATH, 0).released_record_hash(), None);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn clocks_sixty_seconds_apart_release_and_one_millisecond_more_refuses_in_both_d
                 log_time_ms,
                 ..stage.ask()
             };
-            stage.rule(&ask, PATH, 0).release_of().is_some()
+            stage.rule(&ask, PATH, 0).released_record_hash().is_some()
         };
         assert!(at(clocks_ms + CLOCKS_APART_MS_MAX) && at(clocks_ms - CLOCKS_APART_MS_MAX));
         assert!(!at(clocks_ms + CLOCKS_APART_MS_MAX + 1) && !at(clocks_ms - CLOCKS_APART_MS_MAX - 1));
@@ -314,7 +314,10 @@ fn a_removed_or_suspended_principal_and_a_replaced_key_are_refused_and_told_why(
         client_key: new.fingerprint(),
         ..stage.ask()
     };
-    assert!(stage.rule(&ask, PATH, 0).release_of().is_some(), "the new key");
+    assert!(
+        stage.rule(&ask, PATH, 0).released_record_hash().is_some(),
+        "the new key"
+    );
     let suspend = v1::SuspendPrincipal {
         id: stage.agent.id.bytes().to_vec().into(),
     };
@@ -417,7 +420,7 @@ fn a_deleted_version_looks_like_one_that_never_was() {
         "the latest is deleted"
     );
     assert!(
-        stage.rule(&stage.ask(), PATH, 1).release_of().is_some(),
+        stage.rule(&stage.ask(), PATH, 1).released_record_hash().is_some(),
         "the first is not"
     );
 }
@@ -437,7 +440,7 @@ fn a_version_past_its_time_to_live_is_not_found_by_either_clock() {
             ..stage.ask()
         };
         let ruling = stage.rule(&ask, PATH, 2);
-        ruling.release_of().is_some()
+        ruling.released_record_hash().is_some()
     };
     assert!(found(0, 0) && found(9_999, 9_999));
     assert!(!found(10_000, 0), "by this node's clock");
@@ -488,16 +491,16 @@ fn a_second_look_after_a_change_of_policy_or_a_new_version_sees_it() {
     let mut stage = Stage::new();
     let (permit, _) = stage.permitted(PATH, 0);
     let again = stage.rule(&stage.ask(), PATH, 0);
-    assert!(permit.stands_by(&again));
+    assert!(permit.is_confirmed_by(&again));
     stage.write(2, b"second");
     let again = stage.rule(&stage.ask(), PATH, 0);
-    assert!(!permit.stands_by(&again), "the latest is another");
+    assert!(!permit.is_confirmed_by(&again), "the latest is another");
     let again = stage.rule(&stage.ask(), PATH, 1);
-    assert!(permit.stands_by(&again));
+    assert!(permit.is_confirmed_by(&again));
     assert_eq!(stage.world.set_policies("").code, 0);
     let again = stage.rule(&stage.ask(), PATH, 1);
-    assert!(!permit.stands_by(&again), "policy says otherwise now");
-    assert_eq!(again.release_of(), None);
+    assert!(!permit.is_confirmed_by(&again), "policy says otherwise now");
+    assert_eq!(again.released_record_hash(), None);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 use symbolon_crypto::sign::SigningKey;
 use symbolon_custody::gate::{self, Recorded, Refusal};
-use symbolon_custody::login::{Login, NotIn, log_in};
+use symbolon_custody::login::{Login, LoginRefusal, log_in};
 use symbolon_logins::testing::PlatformKey;
 use symbolon_state::entry::Kind;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -59,15 +59,15 @@ fn ask(stage: &Stage) -> Ask {
     }
 }
 
-fn shows(stage: &Stage, token: &str) -> Result<Login, NotIn> {
+fn shows(stage: &Stage, token: &str) -> Result<Login, LoginRefusal> {
     stage.with(&ask(stage), |scene, _| {
         log_in(scene, &stage.world.roster, &JOB, token).unwrap()
     })
 }
 
-fn why(refused: Result<Login, NotIn>) -> String {
+fn why(refused: Result<Login, LoginRefusal>) -> String {
     match refused.unwrap_err() {
-        NotIn::Refused(Refusal { code, message, .. }) => {
+        LoginRefusal::Refused(Refusal { code, message, .. }) => {
             assert_eq!(code, Code::UnknownKey);
             message
         }
@@ -105,7 +105,7 @@ fn a_job_that_no_policy_names_does_not_log_in() {
     let own = key("k1", 1);
     let stage = stage(github(&[&own]));
     let other = claims(&stage).replace(r#""repository_id":"1""#, r#""repository_id":"2""#);
-    let Err(NotIn::Unnamed { login, refusal }) = shows(&stage, &own.token(&other)) else {
+    let Err(LoginRefusal::Unnamed { login, refusal }) = shows(&stage, &own.token(&other)) else {
         panic!("it is let in");
     };
     assert_eq!(refusal.code, Code::Denied);
@@ -198,7 +198,7 @@ fn unknown_platforms_and_forged_signatures_are_told_apart() {
     assert!(why(shows(&stage, &forged.token(&claims(&stage)))).contains("github did not sign it"));
     let rotated = shows(&stage, &key("k2", 3).token(&claims(&stage)));
     assert!(
-        matches!(rotated, Err(NotIn::NewKey { .. })),
+        matches!(rotated, Err(LoginRefusal::NewKey { .. })),
         "it may be published in a moment"
     );
 }

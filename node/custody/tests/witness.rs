@@ -10,7 +10,7 @@ use symbolon_crypto::merkle::{Tree, consistency_proof, leaf_hash};
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::Ed25519SigningKey;
-use symbolon_custody::witness::{Answer, Collecting, Cosigner, Memory, NotRemembered, Refused, Witness};
+use symbolon_custody::witness::{Answer, CosignatureCollector, Cosigner, Memory, NoteNotStored, Refused, Witness};
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::{audit, v1};
 
@@ -64,9 +64,9 @@ struct Disk {
 }
 
 impl Disk {
-    fn taken(&self) -> Result<(), NotRemembered> {
+    fn taken(&self) -> Result<(), NoteNotStored> {
         match self.full {
-            true => Err(NotRemembered {
+            true => Err(NoteNotStored {
                 reason: "full".to_owned(),
             }),
             false => Ok(()),
@@ -75,7 +75,7 @@ impl Disk {
 }
 
 impl Memory for Disk {
-    async fn remember(&self, log: u16, note: Bytes) -> Result<(), NotRemembered> {
+    async fn remember(&self, log: u16, note: Bytes) -> Result<(), NoteNotStored> {
         self.taken()?;
         let mut notes = self.notes.lock().unwrap();
         notes.retain(|(known, _)| *known != log);
@@ -83,7 +83,7 @@ impl Memory for Disk {
         Ok(())
     }
 
-    async fn keep_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NotRemembered> {
+    async fn keep_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NoteNotStored> {
         self.taken()?;
         self.forks.lock().unwrap().push((log, (first, second)));
         Ok(())
@@ -116,7 +116,7 @@ fn a_log_is_cosigned_forward_and_the_cosignature_holds() {
         let Ok(Answer::Cosigned(line)) = shown(&mut witness, &disk, &offer) else {
             panic!("{old} to {new} was not cosigned");
         };
-        let mut collecting = Collecting::new(CLUSTER, String::from_utf8(offer.checkpoint.to_vec()).unwrap());
+        let mut collecting = CosignatureCollector::new(CLUSTER, String::from_utf8(offer.checkpoint.to_vec()).unwrap());
         collecting.add(1, &key(1).verifying_key(), &line, &Portable).unwrap();
         collecting.add(1, &key(1).verifying_key(), &line, &Portable).unwrap();
         assert_eq!(collecting.count(), 1, "a node counts once");

@@ -8,7 +8,12 @@ use symbolon_wire::{Code, v1};
 
 /// Builds the audit entry for an operator's action. `operator` is `None` for the arrival of new keys, which several
 /// operators made.
-pub(super) fn action_entry(operator: Option<&Operator>, ceremony: &Hash, generation: u64, description: String) -> v1::AuditLeaf {
+pub(super) fn action_entry(
+    operator: Option<&Operator>,
+    ceremony: &Hash,
+    generation: u64,
+    description: String,
+) -> v1::AuditLeaf {
     let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     v1::AuditLeaf {
         local_time_ms: clocks::wall_ms(),

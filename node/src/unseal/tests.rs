@@ -150,7 +150,11 @@ fn once_all_operators_have_confirmed_the_token_alone_opens_nothing_and_two_of_th
     let node = fixture.start("quorum");
     assert!(node.state_key().is_none());
     assert_eq!(fixture.give(&node, &keys, 2).state, "sealed");
-    assert_eq!(fixture.give(&node, &keys, 2).state, "sealed", "one operator counts once");
+    assert_eq!(
+        fixture.give(&node, &keys, 2).state,
+        "sealed",
+        "one operator counts once"
+    );
     let waits = node.sealed.borrow().clone().unwrap();
     assert!(waits.starts_with("1 of 2 operators"), "{waits}");
     let opened = fixture.give(&node, &keys, 0);

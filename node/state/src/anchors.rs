@@ -61,7 +61,12 @@ impl Machine {
             ),
         };
         let key = keys::audit_anchor(signer.node);
-        match judge(anchored_head, start.as_ref().map(Checkpoint::head), offered.head(), &proof) {
+        match judge(
+            anchored_head,
+            start.as_ref().map(Checkpoint::head),
+            offered.head(),
+            &proof,
+        ) {
             Judged::Extends => {
                 let record = AnchorRecord {
                     checkpoint: message.checkpoint.clone(),
@@ -75,7 +80,8 @@ impl Machine {
                 }])
             }
             Judged::Forked => {
-                let offered_contradicts = anchored_head.is_some_and(|anchored_head| anchored_head.size == offered.size());
+                let offered_contradicts =
+                    anchored_head.is_some_and(|anchored_head| anchored_head.size == offered.size());
                 record.forked = match offered_contradicts {
                     true => message.checkpoint.clone(),
                     false => message.start.clone(),
@@ -89,7 +95,12 @@ impl Machine {
 
     /// Parses both checkpoints and the consistency proof. Returns `None` unless the checkpoints belong to this log and
     /// were signed by the node's current boot.
-    fn parse_anchor(&self, signer: &Signer, key: &Ed25519VerifyingKey, message: &v1::AuditAnchor) -> Option<ParsedAnchor> {
+    fn parse_anchor(
+        &self,
+        signer: &Signer,
+        key: &Ed25519VerifyingKey,
+        message: &v1::AuditAnchor,
+    ) -> Option<ParsedAnchor> {
         let origin = audit::origin(signer.cluster, signer.node);
         let verify_note = |note: &Bytes| {
             if note.len() > NOTE_BYTES_MAX {

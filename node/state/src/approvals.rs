@@ -66,7 +66,8 @@ impl ActiveApproval {
     /// Returns whether both approvals come from the same person, who may have several identities.
     fn is_by_same_person(&self, other: &Self) -> bool {
         let (own, other) = (&self.approver.record, &other.approver.record);
-        normalize_name(&own.owner) == normalize_name(&other.owner) || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
+        normalize_name(&own.owner) == normalize_name(&other.owner)
+            || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
     }
 }
 
@@ -123,7 +124,11 @@ pub(crate) fn active_approvals(
 /// Returns the author of a refusal, or `None` if the refusal no longer applies. A refusal expires by log time only, so
 /// that a fast clock cannot grant access. Before that, only the removal of its author lifts it, which needs as many
 /// signatures as a registration.
-fn refusal_author(view: &(impl View + ?Sized), id: PrincipalId, refusal: &v1::Approval) -> Result<Option<Subject>, Fault> {
+fn refusal_author(
+    view: &(impl View + ?Sized),
+    id: PrincipalId,
+    refusal: &v1::Approval,
+) -> Result<Option<Subject>, Fault> {
     if refusal.until_ms <= Clock::read(view)?.log_time_ms() {
         return Ok(None);
     }
@@ -324,7 +329,11 @@ fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
 
 /// Removes the items that match `should_remove` from the approvals that match `applies_to`, and drops approvals that
 /// become empty.
-fn remove_approved_items(grants: &mut v1::Grants, applies_to: impl Fn(&v1::Approval) -> bool, should_remove: impl Fn(&v1::Approved) -> bool) {
+fn remove_approved_items(
+    grants: &mut v1::Grants,
+    applies_to: impl Fn(&v1::Approval) -> bool,
+    should_remove: impl Fn(&v1::Approved) -> bool,
+) {
     for approval in grants.approvals.iter_mut().filter(|candidate| applies_to(candidate)) {
         approval.what.retain(|item| !should_remove(item));
     }
@@ -426,7 +435,9 @@ fn add_approval(
             "the approvals of {} would take more than {APPROVALS_BYTES_MAX} bytes",
             holder.name
         );
-        return Err(Refusal::new(Code::TooLarge, message).next("name a folder in place of its secrets, or withdraw some"));
+        return Err(
+            Refusal::new(Code::TooLarge, message).next("name a folder in place of its secrets, or withdraw some")
+        );
     }
     Ok(())
 }

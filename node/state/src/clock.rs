@@ -56,7 +56,13 @@ impl Clock {
     /// nodes.
     pub(crate) fn switch_to_roster(&mut self, roster: &Roster) {
         let initial = Self::genesis(roster).record.readings.into_iter();
-        let existing = |reading: &Reading| self.record.readings.iter().find(|last| last.node == reading.node).cloned();
+        let existing = |reading: &Reading| {
+            self.record
+                .readings
+                .iter()
+                .find(|last| last.node == reading.node)
+                .cloned()
+        };
         let readings = initial.map(|reading| existing(&reading).unwrap_or(reading)).collect();
         self.record.readings = readings;
         let in_roster = |ahead: &Ahead| roster.nodes.iter().any(|node| u32::from(node.index) == ahead.node);
@@ -164,7 +170,8 @@ impl Clock {
             let since = since(tick);
             since.is_some_and(|since| tick.sequence - since.sequence >= AGREED_READINGS)
         });
-        let enough = quorum.all.is_none_or(|all| agreeing.len() >= all) || agreed_long_enough.count() >= quorum.threshold;
+        let enough =
+            quorum.all.is_none_or(|all| agreeing.len() >= all) || agreed_long_enough.count() >= quorum.threshold;
         #[cfg(feature = "sabotage")]
         let enough = enough || symbolon_sabotage::Bug::LeapAtOnce.on();
         if let Some(low_ms) = low_ms.filter(|_| enough) {
@@ -181,7 +188,9 @@ impl Clock {
         });
         // A node whose reading came too late for this entry keeps its period of agreement.
         let has_no_reading = |since: &&Ahead| readings.iter().all(|tick| tick.node != since.node);
-        let mut ahead: Vec<Ahead> = now_ahead.chain(previously_ahead.iter().filter(has_no_reading).cloned()).collect();
+        let mut ahead: Vec<Ahead> = now_ahead
+            .chain(previously_ahead.iter().filter(has_no_reading).cloned())
+            .collect();
         ahead.sort_unstable_by_key(|ahead| ahead.node);
         self.record.ahead = ahead;
     }

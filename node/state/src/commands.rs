@@ -141,7 +141,7 @@ pub struct Rules<'a> {
 ///
 /// # Errors
 /// [`Fault`].
-pub fn told_without_record(
+pub fn outcome_without_record(
     view: &(impl View + ?Sized),
     rules: Rules<'_>,
     now_ms: u64,
@@ -294,9 +294,15 @@ impl Machine {
     ) -> Result<Result<Success, Refusal>, Fault> {
         Ok(match &command.payload {
             Payload::Put(put) => secrets::put(self, records, position, command, author, put)?,
-            Payload::Delete(selection) => versions::change(self, records, position, author, VersionChange::Delete, selection)?,
-            Payload::Undelete(selection) => versions::change(self, records, position, author, VersionChange::Undelete, selection)?,
-            Payload::Destroy(selection) => versions::change(self, records, position, author, VersionChange::Destroy, selection)?,
+            Payload::Delete(selection) => {
+                versions::change(self, records, position, author, VersionChange::Delete, selection)?
+            }
+            Payload::Undelete(selection) => {
+                versions::change(self, records, position, author, VersionChange::Undelete, selection)?
+            }
+            Payload::Destroy(selection) => {
+                versions::change(self, records, position, author, VersionChange::Destroy, selection)?
+            }
             Payload::Metadata(change) => metadata::set(self, records, position, author, change)?,
             Payload::Session(open) => {
                 let opened = crate::sealing_sessions::open_session(&self.roster, records, position, author, open)?;
@@ -340,11 +346,12 @@ impl Machine {
             Payload::Remove(remove) => identity::remove(records, remove)?.map(|()| principals_changed()),
             Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level)?.map(|()| principals_changed()),
             Payload::Suspend(suspend) => identity::suspend(records, suspend)?.map(|()| principals_changed()),
-            Payload::Change(change) => identity::change(records, change, position.now_ms)?.map(|()| principals_changed()),
-            Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms)?.map(|()| principals_changed()),
-            Payload::Approve(approval) => {
-                approvals::apply(records, &self.policies, author, approval, position.now_ms)?.map(|()| approval_settled(approval))
+            Payload::Change(change) => {
+                identity::change(records, change, position.now_ms)?.map(|()| principals_changed())
             }
+            Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms)?.map(|()| principals_changed()),
+            Payload::Approve(approval) => approvals::apply(records, &self.policies, author, approval, position.now_ms)?
+                .map(|()| approval_settled(approval)),
             Payload::SetIssuer(set) => issuers::set(records, set)?.map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove)?.map(issuers_changed),
         })

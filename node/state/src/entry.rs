@@ -55,7 +55,7 @@ impl Kind {
 
     /// Returns whether a follower may forward such an entry to the leader. Only the leader itself proposes clock
     /// readings, feature levels and snapshot marks: each mark makes every node keep and hash its whole state.
-    pub fn is_handed_on(self) -> bool {
+    pub fn may_be_forwarded(self) -> bool {
         match self {
             Self::Command
             | Self::BootKeys

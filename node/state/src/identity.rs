@@ -476,7 +476,11 @@ pub(crate) fn change(
 }
 
 /// Applies everything in a change except the keys.
-fn apply_attribute_changes(record: &mut PrincipalRecord, command: &v1::ChangePrincipal, now_ms: u64) -> Result<(), Refusal> {
+fn apply_attribute_changes(
+    record: &mut PrincipalRecord,
+    command: &v1::ChangePrincipal,
+    now_ms: u64,
+) -> Result<(), Refusal> {
     if !command.owner.is_empty() {
         check_text("owner", &command.owner)?;
         record.owner.clone_from(&command.owner);

@@ -45,7 +45,12 @@ impl Issuer {
     /// report it.
     #[must_use]
     pub fn trusts(&self, key: &v1::IssuerKey, threshold: u16) -> bool {
-        let reports_key = |report: &&KeysSeen| report.keys.iter().any(|reported| reported.id == key.id && reported.jwk == key.jwk);
+        let reports_key = |report: &&KeysSeen| {
+            report
+                .keys
+                .iter()
+                .any(|reported| reported.id == key.id && reported.jwk == key.jwk)
+        };
         let reporting_nodes = self.seen.iter().filter(reports_key).count();
         let enough = reporting_nodes >= usize::from(threshold);
         #[cfg(feature = "sabotage")]
@@ -68,7 +73,8 @@ impl Issuer {
     #[must_use]
     pub fn seen_by(&self, node: u16) -> Vec<v1::IssuerKey> {
         let node_report = self.seen.iter().find(|report| report.node == u32::from(node));
-        node_report.map(|report| report.keys.iter().map(wire_key).collect())
+        node_report
+            .map(|report| report.keys.iter().map(wire_key).collect())
             .unwrap_or_default()
     }
 }
@@ -83,8 +89,7 @@ fn wire_key(key: &PublishedKey) -> v1::IssuerKey {
 /// Returns all issuers, including removed ones, in ascending order of id.
 pub fn all(view: &(impl View + ?Sized)) -> Result<Vec<Issuer>, Fault> {
     let rows = view.scan(&[keys::ISSUER], None, usize::MAX)?;
-    rows
-        .into_iter()
+    rows.into_iter()
         .map(|(key, value)| Issuer::from_record(decode(&key, value)?))
         .collect()
 }
@@ -136,7 +141,9 @@ pub(crate) fn set(
         let message = format!("'{name}' was changed in the meantime");
         return Ok(Err(Refusal::new(Code::Conflict, message).next("symbolon issuer list")));
     }
-    if others.iter().filter(|other| !other.removed).count() >= ISSUERS_MAX && existing.is_none_or(|issuer| issuer.removed) {
+    if others.iter().filter(|other| !other.removed).count() >= ISSUERS_MAX
+        && existing.is_none_or(|issuer| issuer.removed)
+    {
         let message = format!("{ISSUERS_MAX} platforms are set already");
         return Ok(Err(Refusal::new(Code::TooLarge, message).next("symbolon issuer remove")));
     }
@@ -195,7 +202,10 @@ fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {
         let message = format!("1 to {ISSUER_WHO_MAX} claims say who a job is; names of claims have no spaces");
         return Err(malformed(&message));
     }
-    if command.noted.len() > LISTED_CLAIMS_MAX || outside.len() > LISTED_CLAIMS_MAX || command.named.len() > TEXT_BYTES_MAX {
+    if command.noted.len() > LISTED_CLAIMS_MAX
+        || outside.len() > LISTED_CLAIMS_MAX
+        || command.named.len() > TEXT_BYTES_MAX
+    {
         return Err(Refusal::new(Code::TooLarge, "too many claims"));
     }
     if !are_keys_well_formed(&command.keys) {
@@ -258,7 +268,11 @@ impl Machine {
         ) else {
             return Ok(Vec::new());
         };
-        let mut seen: BTreeMap<u32, KeysSeen> = issuer.seen.into_iter().map(|existing| (existing.node, existing)).collect();
+        let mut seen: BTreeMap<u32, KeysSeen> = issuer
+            .seen
+            .into_iter()
+            .map(|existing| (existing.node, existing))
+            .collect();
         let published = message.keys.iter().map(|key| PublishedKey {
             id: key.id.clone(),
             jwk: key.jwk.clone(),

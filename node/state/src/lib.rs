@@ -48,7 +48,7 @@ pub mod records {
 
 pub use access::{Access, FIRST_TENANT_NAME, LocalContext, Subject};
 pub use clock::Clock;
-pub use commands::{Rules, told_without_record};
+pub use commands::{Rules, outcome_without_record};
 pub use dealings::{dealing_of, place};
 pub use entry::{Entry, Kind};
 pub use machine::{Applied, BootView, Effect, Machine, check_boot};

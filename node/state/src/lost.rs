@@ -47,7 +47,10 @@ pub(crate) fn check_other_nodes_support(
     if outdated_nodes.is_empty() {
         return Ok(());
     }
-    let message = format!("the build of node {} does not know this command", outdated_nodes.join(" and "));
+    let message = format!(
+        "the build of node {} does not know this command",
+        outdated_nodes.join(" and ")
+    );
     Err(Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes but the lost one, then submit it again"))
 }
 
@@ -72,7 +75,8 @@ pub(crate) fn lose(
     }
     let last_reading = lose.last.as_ref();
     let clock = Clock::read(records)?;
-    let was_active = last_reading.is_some_and(|last_reading| clock.has_reading_after(node, (last_reading.boot_counter, last_reading.sequence)));
+    let was_active = last_reading
+        .is_some_and(|last_reading| clock.has_reading_after(node, (last_reading.boot_counter, last_reading.sequence)));
     #[cfg(feature = "sabotage")]
     let was_active = was_active && !symbolon_sabotage::Bug::LostWhileThere.on();
     if was_active {

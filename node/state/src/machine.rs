@@ -286,7 +286,9 @@ impl Machine {
             Some(Kind::Complaint) => self.decode_and_apply(payload, |m, msg| m.complaint(records, &msg))?,
             Some(Kind::FeatureLevel) => self.decode_and_apply(payload, |m, msg| m.feature_level(records, &msg))?,
             Some(Kind::SnapshotMark) => vec![Effect::SnapshotMark],
-            Some(Kind::AuditAnchor) => self.decode_and_apply(payload, |m, msg| m.audit_anchor(records, entry.index, &msg))?,
+            Some(Kind::AuditAnchor) => {
+                self.decode_and_apply(payload, |m, msg| m.audit_anchor(records, entry.index, &msg))?
+            }
             Some(Kind::IssuerKeys) => self.decode_and_apply(payload, |m, msg| m.issuer_keys(records, &msg))?,
             Some(Kind::Successor) => {
                 let Ok(step) = v1::RosterStep::decode(payload) else {

@@ -7,7 +7,7 @@ use crate::keys;
 use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{MetadataRecord, MetadataText, SecretRecord};
-use crate::secrets::{change_effect, check_tenant, check_permission};
+use crate::secrets::{change_effect, check_permission, check_tenant};
 use crate::versions_kept::{destroy_excess, excess, versions_to_keep};
 use crate::view::{Fault, Records, store};
 use bytes::Bytes;
@@ -69,7 +69,13 @@ pub(crate) fn set(
         store(records, keys::secret(author.tenant, id), &secret);
     }
     let version = current.version + 1;
-    effects.push(change_effect(position, &path, ChangeKind::Metadata, vec![version], &effects));
+    effects.push(change_effect(
+        position,
+        &path,
+        ChangeKind::Metadata,
+        vec![version],
+        &effects,
+    ));
     let record = MetadataRecord {
         version,
         entries,

@@ -66,7 +66,12 @@ fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
 }
 
 /// Adds the names of a new secret to the index.
-pub(crate) fn index_secret(records: &mut dyn Records, tenant: TenantId, path: &Path, id: SecretId) -> Result<(), Fault> {
+pub(crate) fn index_secret(
+    records: &mut dyn Records,
+    tenant: TenantId,
+    path: &Path,
+    id: SecretId,
+) -> Result<(), Fault> {
     for entry in path_names(tenant, path, id) {
         // Folders are shared: most exist already.
         if entry.kind == keys::NAME_SECRET || records.name_get(entry.kind, &entry.parent, &entry.name)?.is_none() {

@@ -53,9 +53,8 @@ pub(crate) fn set(
     let next = match operators.after(set, command.body_hash()) {
         Ok(next) => next,
         Err(error @ BadChange::Outdated) => {
-            return Ok(Err(
-                Refusal::new(Code::Conflict, error.to_string()).next("symbolon operator list, then make the change anew")
-            ));
+            return Ok(Err(Refusal::new(Code::Conflict, error.to_string())
+                .next("symbolon operator list, then make the change anew")));
         }
         Err(error) => return Ok(Err(Refusal::new(Code::Malformed, error.to_string()))),
     };

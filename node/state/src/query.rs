@@ -53,7 +53,11 @@ pub fn principal(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> R
 }
 
 /// Returns a live principal like [`principal`], but without loading its approvals.
-pub(crate) fn live_principal(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> Result<Option<Subject>, Fault> {
+pub(crate) fn live_principal(
+    view: &(impl View + ?Sized),
+    id: PrincipalId,
+    now_ms: u64,
+) -> Result<Option<Subject>, Fault> {
     let Some(record) = load::<PrincipalRecord>(view, &keys::principal(id))? else {
         return Ok(None);
     };
@@ -297,8 +301,7 @@ pub fn children(
 /// Returns the versions of a secret, in ascending order.
 pub fn versions(view: &(impl View + ?Sized), id: SecretId, limit: usize) -> Result<Vec<(u64, VersionState)>, Fault> {
     let rows = view.scan(&keys::version_states(id), None, limit)?;
-    rows
-        .into_iter()
+    rows.into_iter()
         .map(|(key, value)| {
             let (_, number) = key.split_last_chunk::<8>().ok_or(Fault::Broken {
                 rule: "a version has a number",
@@ -323,8 +326,7 @@ pub fn all_versions(
     let broken = Fault::Broken {
         rule: "a version has a secret and a number",
     };
-    rows
-        .into_iter()
+    rows.into_iter()
         .map(|(key, value)| {
             let suffix = key
                 .strip_prefix(prefix.as_slice())
@@ -347,7 +349,7 @@ pub fn feature_level(view: &(impl View + ?Sized)) -> Result<u32, Fault> {
 }
 
 /// Returns all boot statements of a node, oldest first. A malicious node may have logged very many, so use
-/// [`newest_boot`] and [`boots_back`] for other nodes.
+/// [`newest_boot`] and [`boots_newest_first`] for other nodes.
 pub fn boots(view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
     let rows = view.scan(&keys::boots(node), None, usize::MAX)?;
     rows.into_iter().map(|(key, value)| decode_boot(&key, value)).collect()
@@ -355,12 +357,12 @@ pub fn boots(view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>
 
 /// Returns the statement of a node's newest boot.
 pub fn newest_boot(view: &(impl View + ?Sized), node: u16) -> Result<Option<v1::BootKeys>, Fault> {
-    boots_back(view, node).next().transpose()
+    boots_newest_first(view, node).next().transpose()
 }
 
 /// Iterates over the boot statements of a node, newest first. Each costs one lookup if the node counts its boots
 /// without gaps, as honest nodes do, and a few dozen lookups at most.
-pub fn boots_back(view: &(impl View + ?Sized), node: u16) -> impl Iterator<Item = Result<v1::BootKeys, Fault>> {
+pub fn boots_newest_first(view: &(impl View + ?Sized), node: u16) -> impl Iterator<Item = Result<v1::BootKeys, Fault>> {
     let mut upto = Some(u64::MAX);
     std::iter::from_fn(move || {
         let result = boot_upto(view, node, upto?);

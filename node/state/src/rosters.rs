@@ -37,7 +37,9 @@ impl Successor {
     /// Returns whether `node_signature` is a valid signature of this roster by one of its nodes.
     #[must_use]
     pub fn is_signed_by(&self, node_signature: &v1::NodeSignature, provider: &dyn Provider) -> bool {
-        let node = u16::try_from(node_signature.node).ok().and_then(|node| self.roster.node(node));
+        let node = u16::try_from(node_signature.node)
+            .ok()
+            .and_then(|node| self.roster.node(node));
         let signature = <[u8; 64]>::try_from(node_signature.signature.as_ref());
         let statement = roster_signature(&self.roster.hash);
         match (node, signature) {
@@ -113,7 +115,8 @@ fn rejection_reason(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> O
         return Some(format!("{staying} nodes stay; {} must", newest.threshold));
     }
     let is_returning = |node: &&u16| {
-        lost.contains(node) || newest.node(**node).is_none() && rosters.all().any(|roster| roster.node(**node).is_some())
+        lost.contains(node)
+            || newest.node(**node).is_none() && rosters.all().any(|roster| roster.node(**node).is_some())
     };
     let returning = next.indices().into_iter().find(|node| is_returning(&node));
     #[cfg(feature = "sabotage")]
@@ -125,10 +128,15 @@ fn rejection_reason(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> O
     seats.follow(newest, next);
     let mut seats_by_region: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
     for node in rosters.all().chain([next]).flat_map(|roster| &roster.nodes) {
-        seats_by_region.entry(&node.region).or_default().extend(seats.seat(node.index));
+        seats_by_region
+            .entry(&node.region)
+            .or_default()
+            .extend(seats.seat(node.index));
     }
     let t = usize::from(newest.threshold);
-    let overfull_region = seats_by_region.into_iter().find(|(_, seats)| seats.len() > (n - t).min(t - 1));
+    let overfull_region = seats_by_region
+        .into_iter()
+        .find(|(_, seats)| seats.len() > (n - t).min(t - 1));
     #[cfg(feature = "sabotage")]
     let overfull_region = overfull_region.filter(|_| !symbolon_sabotage::Bug::RegionNotCounted.on());
     overfull_region.map(|(region, seats)| {
@@ -155,7 +163,9 @@ impl Machine {
         let conflict = |reason: String| Ok(Err(Refusal::new(Code::Conflict, reason).next("symbolon status")));
         if self.level < levels::SUCCESSION {
             let message = "the cluster's feature level does not allow other nodes yet";
-            return Ok(Err(Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes")));
+            return Ok(Err(
+                Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes")
+            ));
         }
         if let Some(roster) = &mut step.roster {
             // Each node signs through the log, after it has applied this entry.
@@ -166,7 +176,12 @@ impl Machine {
             let body = step.roster.as_ref().map(|roster| &roster.body);
             body.is_some_and(|body| roster_hash(body) == known.hash)
         };
-        if is_same_roster(rosters.newest()) || self.successor.as_ref().is_some_and(|waiting| is_same_roster(&waiting.roster)) {
+        if is_same_roster(rosters.newest())
+            || self
+                .successor
+                .as_ref()
+                .is_some_and(|waiting| is_same_roster(&waiting.roster))
+        {
             // This is a retry: the sender did not learn that the roster was accepted.
             return Ok(Ok(Vec::new()));
         }
@@ -231,7 +246,10 @@ impl Machine {
         let (Some(next), Some(node_signature)) = (&mut self.successor, &signed.signature) else {
             return Ok(Vec::new());
         };
-        let is_awaited = next.unsigned().iter().any(|node| u32::from(*node) == node_signature.node);
+        let is_awaited = next
+            .unsigned()
+            .iter()
+            .any(|node| u32::from(*node) == node_signature.node);
         let valid = next.is_signed_by(node_signature, self.provider.as_ref());
         #[cfg(feature = "sabotage")]
         let valid = valid || symbolon_sabotage::Bug::RosterUnsigned.on();

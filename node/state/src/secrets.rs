@@ -86,8 +86,20 @@ pub(crate) fn put(
     }
     // Only the newest excess version is left: earlier writes, or the change of settings, destroyed the others.
     let newest_excess = excess(&secret, machine.level);
-    effects.extend(destroy_excess(records, position.now_ms, &mut secret, id, newest_excess..=newest_excess)?);
-    effects.push(change_effect(position, &path, ChangeKind::Put, vec![put.version], &effects));
+    effects.extend(destroy_excess(
+        records,
+        position.now_ms,
+        &mut secret,
+        id,
+        newest_excess..=newest_excess,
+    )?);
+    effects.push(change_effect(
+        position,
+        &path,
+        ChangeKind::Put,
+        vec![put.version],
+        &effects,
+    ));
     store(records, keys::secret(author.tenant, id), &secret);
     write_version(records, position, author, put, command, &digests, id);
     let pending = PendingDealing {
@@ -164,7 +176,11 @@ fn write_version(
     store(records, keys::version(id, put.version), &record);
     let state = VersionState {
         created_ms: position.now_ms,
-        expires_ms: if put.ttl_ms == 0 { 0 } else { position.now_ms + put.ttl_ms },
+        expires_ms: if put.ttl_ms == 0 {
+            0
+        } else {
+            position.now_ms + put.ttl_ms
+        },
         author: record.author,
         ciphertext_bytes: u32::try_from(put.ciphertext.len()).unwrap_or(u32::MAX),
         log_index: position.index,

@@ -1,7 +1,7 @@
 //! A small cluster without nodes, for tests: a roster with software keys, principals, real dealings, and records in
 //! memory. Everything derives from one seed.
 
-use crate::commands::told_without_record;
+use crate::commands::outcome_without_record;
 use crate::entry::{Entry, Kind};
 use crate::keys;
 use crate::machine::{Applied, Machine};
@@ -55,7 +55,9 @@ impl MemoryRecords {
         };
         for (key, value) in &self.records {
             for entry in crate::names_of(key, value)? {
-                rebuilt.names.insert((entry.kind, entry.parent, entry.name), entry.value);
+                rebuilt
+                    .names
+                    .insert((entry.kind, entry.parent, entry.name), entry.value);
             }
         }
         Ok(rebuilt)
@@ -486,7 +488,7 @@ impl World {
     /// If the records do not read.
     pub fn told(&self, command: &v1::Command) -> Option<v1::Outcome> {
         let (rules, payload) = (self.machine.rules(), command.encode_to_vec().into());
-        told_without_record(&self.records, rules, self.log_time_ms(), payload).expect("memory")
+        outcome_without_record(&self.records, rules, self.log_time_ms(), payload).expect("memory")
     }
 
     /// Sets the policies with all operators' signatures.

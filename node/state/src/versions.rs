@@ -7,7 +7,7 @@ use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{PendingDealing, VersionState};
 use crate::sealing_sessions::settle_session;
-use crate::secrets::{change_effect, check_tenant, check_permission};
+use crate::secrets::{change_effect, check_permission, check_tenant};
 use crate::view::{Fault, Records, load, store};
 use std::collections::BTreeMap;
 use symbolon_policy::Action;

@@ -571,7 +571,7 @@ fn boots_are_found_from_the_newest_back_however_they_are_counted() {
         world.nodes[0].boots = counter - 1;
         world.boot(0);
     }
-    let found = query::boots_back(&world.records, 1).map(|found| found.unwrap().boot_counter);
+    let found = query::boots_newest_first(&world.records, 1).map(|found| found.unwrap().boot_counter);
     assert!(found.eq(counters.into_iter().rev()));
     let newest = |node| {
         query::newest_boot(&world.records, node)

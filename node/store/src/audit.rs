@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use symbolon_consensus::{Durability, StoreFault, Taking};
+use symbolon_consensus::{Durability, StoreFault, WriteKind};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::tile::{TILE_HEIGHT, TILE_WIDTH, Tile, TileError, TileReader};
 use symbolon_crypto::merkle::{Frontier, ProofError, consistency_proof, inclusion_proof, leaf_hash, root_at};
@@ -383,7 +383,7 @@ impl AuditLog {
     }
 
     fn check_appendable(&self, leaves: &[Vec<u8>]) -> Result<(), StoreFault> {
-        self.shared.store.writable(Taking::New)?;
+        self.shared.store.writable(WriteKind::New)?;
         match leaves.iter().find(|leaf| leaf.len() > LEAF_BYTES_MAX) {
             Some(large) => Err(StoreFault::TooLarge {
                 what: "audit leaf",

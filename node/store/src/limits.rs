@@ -38,13 +38,13 @@ pub const BLOCK_CACHE_BYTES: usize = 8 * 1024 * 1024;
 pub const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The size of the largest record in the cache of state records.
-pub const RECENT_BYTES_EACH: usize = 64 * 1024;
+pub const STATE_CACHE_RECORD_BYTES_MAX: usize = 64 * 1024;
 
 /// The size of the cache of this node's decrypted local records. It holds the fragments of about 16,000 versions.
-pub const LATELY_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const LOCAL_CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The size of the largest record in the cache of local records.
-pub const LATELY_BYTES_EACH: usize = 1024;
+pub const LOCAL_CACHE_RECORD_BYTES_MAX: usize = 1024;
 
 /// The write-ahead log makes memtables flush when it reaches this size; a restart replays at most this much.
 pub const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use symbolon_consensus::{Durability, Record, RecordCache, StoreFault, Taking};
+use symbolon_consensus::{Durability, Record, RecordCache, StoreFault, WriteKind};
 use tokio::sync::oneshot;
 
 use crate::engine::{Op, Space};
 use crate::keys;
-use crate::limits::{LATELY_BYTES_EACH, LATELY_BYTES_MAX};
+use crate::limits::{LOCAL_CACHE_BYTES_MAX, LOCAL_CACHE_RECORD_BYTES_MAX};
 use crate::store::Inner;
 use crate::sync::lock;
 
@@ -25,7 +25,7 @@ struct ReadCache {
 impl Default for LocalCache {
     fn default() -> Self {
         Self(Mutex::new(ReadCache {
-            records: RecordCache::bounded(LATELY_BYTES_MAX),
+            records: RecordCache::bounded(LOCAL_CACHE_BYTES_MAX),
             writes: 0,
         }))
     }
@@ -41,7 +41,7 @@ impl LocalCache {
     /// Caches a record, unless a write has finished since the read began, when the count was `writes_at_start`.
     fn keep(&self, key: Vec<u8>, value: &Bytes, writes_at_start: u64) {
         let mut cache = lock(&self.0);
-        if cache.writes == writes_at_start && value.len() <= LATELY_BYTES_EACH {
+        if cache.writes == writes_at_start && value.len() <= LOCAL_CACHE_RECORD_BYTES_MAX {
             cache.records.put(key, Some(value.clone()));
         }
     }
@@ -124,7 +124,7 @@ impl Local {
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub async fn write(&self, batch: Vec<LocalOp>, durability: Durability) -> Result<(), StoreFault> {
-        self.store.writable(Taking::New)?;
+        self.store.writable(WriteKind::New)?;
         self.write_from_reserve(batch, durability).await
     }
 
@@ -151,7 +151,7 @@ impl Local {
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub fn write_now(&self, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
-        self.store.writable(Taking::New)?;
+        self.store.writable(WriteKind::New)?;
         let (keys, ops) = self.ops(batch)?;
         let written = self.store.engine.write(ops);
         self.store.local_cache.forget(&keys);

@@ -429,7 +429,8 @@ impl Engine for MemoryEngine {
     }
 
     fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault> {
-        let to_retained = |(index, map): (&u64, &Arc<Map>)| (*index, Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
+        let to_retained =
+            |(index, map): (&u64, &Arc<Map>)| (*index, Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
         self.with_disk(|disk| Ok(disk.frozen.iter().map(to_retained).collect()))
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use symbolon_consensus::RecordCache;
 
-use crate::limits::{RECENT_BYTES_EACH, RECENT_BYTES_MAX};
+use crate::limits::{RECENT_BYTES_MAX, STATE_CACHE_RECORD_BYTES_MAX};
 use crate::sync::lock;
 
 /// The cache of recently read records of the newest state.
@@ -114,7 +114,7 @@ impl AsOf<'_> {
     /// Caches a record that this view has read, if it sees the newest state. Missing records are not cached, because
     /// unregistered clients could fill the memory with records that do not exist.
     pub(crate) fn keep(&self, key: Vec<u8>, value: &Bytes) {
-        if value.len() > RECENT_BYTES_EACH {
+        if value.len() > STATE_CACHE_RECORD_BYTES_MAX {
             return;
         }
         let mut records = lock(&self.recent.records);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use symbolon_consensus::chain::ChainValue;
 use symbolon_consensus::limits::{CHAIN_KEPT, CHAIN_STRIDE};
 use symbolon_consensus::{
-    Changes, Done, Durability, Frozen, Loaded, LogOp, NameKey, Slot, Staging, Storage, StoreFault, Taking, View,
+    Changes, Done, Durability, Frozen, Loaded, LogOp, NameKey, Slot, Staging, Storage, StoreFault, View, WriteKind,
 };
 
 use crate::audit::AuditLog;
@@ -16,7 +16,7 @@ use crate::barrier::Barrier;
 use crate::engine::{Engine, MemoryUsage, Op, Read, Space};
 use crate::kept_state::FrozenState;
 use crate::keys;
-use crate::local::{LocalCache, Local};
+use crate::local::{Local, LocalCache};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::options::Options;
 use crate::recent::StateCache;
@@ -72,11 +72,11 @@ impl Inner {
     }
 
     /// Fails if the disk has less free space than the reserve for this kind of write.
-    pub(crate) fn writable(&self, what: Taking) -> Result<(), StoreFault> {
+    pub(crate) fn writable(&self, what: WriteKind) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
         let reserve_bytes = match what {
-            Taking::New => self.reserve_bytes,
-            Taking::Replicated => self.reserve_bytes.div_ceil(2),
+            WriteKind::New => self.reserve_bytes,
+            WriteKind::Replicated => self.reserve_bytes.div_ceil(2),
         };
         if free_bytes < reserve_bytes {
             return Err(StoreFault::DiskFull {
@@ -387,7 +387,7 @@ impl Storage for Store {
         Ok(Box::new(StagedState::begin(Arc::clone(&self.inner))?))
     }
 
-    fn writable(&self, kind: Taking) -> Result<(), StoreFault> {
+    fn writable(&self, kind: WriteKind) -> Result<(), StoreFault> {
         self.inner.writable(kind)
     }
 }

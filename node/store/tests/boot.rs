@@ -5,7 +5,7 @@ use crate::common::{Keys, Net, Word, eventually, leader, members, open, propose,
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_consensus::{Consensus, ProposeError, Standpoint, Storage};
+use symbolon_consensus::{Consensus, ProposeError, Storage, TermAndLogEnd};
 use symbolon_store::Store;
 
 /// Long enough for several elections.
@@ -19,7 +19,7 @@ async fn boot(net: &Net, node: u64, store: &Store, awaits_admission: bool) -> Co
 
 /// Tells `booted` where the others' logs stand, and admits it.
 async fn admit(booted: &Consensus, others: &[&Consensus]) {
-    let mut heard = Standpoint::default();
+    let mut heard = TermAndLogEnd::default();
     for other in others {
         heard = heard.max(other.standpoint().await.unwrap());
     }
@@ -190,7 +190,7 @@ async fn a_member_that_lacks_what_it_heard_of_vouches_only_for_one_that_has_it()
     let (net, folder) = (Net::default(), tempfile::tempdir().unwrap());
     let booted = boot(&net, 1, &open(folder.path(), 1), true).await;
     assert!(!booted.vouches(Some((9, 9))), "it does not take part yet");
-    let heard = Standpoint {
+    let heard = TermAndLogEnd {
         term: 1,
         last: Some((1, 5)),
     };

@@ -443,10 +443,10 @@ async fn a_follower_notices_when_its_leader_is_gone_and_not_before() {
     let dead = leader(&all).await;
     let rest: Vec<&Consensus> = all.into_iter().filter(|m| m.node() != dead).collect();
     let follower = rest[0];
-    let leaves = tokio::time::timeout(Duration::from_secs(1), follower.leader_left(dead)).await;
+    let leaves = tokio::time::timeout(Duration::from_secs(1), follower.wait_for_leader_change(dead)).await;
     assert!(leaves.is_err(), "it leads");
     three.net.leave(dead).unwrap().shutdown().await;
-    let leaves = tokio::time::timeout(Duration::from_secs(30), follower.leader_left(dead)).await;
+    let leaves = tokio::time::timeout(Duration::from_secs(30), follower.wait_for_leader_change(dead)).await;
     assert!(leaves.is_ok(), "it was gone for half a minute");
 }
 

@@ -29,7 +29,7 @@ impl Inner {
 
     /// Returns whether a user may allow such an address by naming the host explicitly.
     #[must_use]
-    pub fn may_be_opened(self) -> bool {
+    pub fn may_be_allowed(self) -> bool {
         matches!(self, Self::Loopback | Self::Private)
     }
 }

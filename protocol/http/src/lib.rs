@@ -154,7 +154,13 @@ async fn fetch_with_timeout(get: Get<'_>, post_body: Option<JsonBody<'_>>) -> Re
     }
 }
 
-async fn fetch(get: Get<'_>, post_body: Option<JsonBody<'_>>, uri: &Uri, host: &str, secure: bool) -> Result<Bytes, Failed> {
+async fn fetch(
+    get: Get<'_>,
+    post_body: Option<JsonBody<'_>>,
+    uri: &Uri,
+    host: &str,
+    secure: bool,
+) -> Result<Bytes, Failed> {
     let unreachable = |cause: String| Failed::Unreachable {
         host: host.to_owned(),
         why: cause,
@@ -251,7 +257,9 @@ async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Res
         None => {
             let resolved = tokio::net::lookup_host((bare_host, port)).await;
             let resolved = resolved.map_err(|error| unreachable(error.to_string()))?.collect();
-            dial(&filter_addresses(host, resolved, may_be_inner)?).await.map_err(unreachable)?
+            dial(&filter_addresses(host, resolved, may_be_inner)?)
+                .await
+                .map_err(unreachable)?
         }
     };
     if !secure {
@@ -277,7 +285,7 @@ fn filter_addresses(host: &str, resolved: Vec<SocketAddr>, may_be_inner: bool) -
     let (mut allowed, mut rejection) = (Vec::new(), None);
     for address in resolved {
         match inner(address.ip()) {
-            Some(kind) if !(may_be_inner && kind.may_be_opened()) => {
+            Some(kind) if !(may_be_inner && kind.may_be_allowed()) => {
                 rejection = Some(Failed::Inside {
                     host: host.to_owned(),
                     address: address.ip(),
@@ -411,7 +419,10 @@ mod tests {
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nkeys!",
             "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkey",
         ] {
-            assert!(matches!(fetch_from_stub(answer).await, Err(Failed::Cut { .. })), "{answer}");
+            assert!(
+                matches!(fetch_from_stub(answer).await, Err(Failed::Cut { .. })),
+                "{answer}"
+            );
         }
         let moved = "HTTP/1.1 302 Found\r\nlocation: http://elsewhere.invalid/\r\ncontent-length: 0\r\n\r\n";
         let told = fetch_from_stub(moved).await.unwrap_err().to_string();

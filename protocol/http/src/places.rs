@@ -32,7 +32,7 @@ impl SlotOwner {
 
 /// A bounded pool of slots. `T` is a handle with which the occupant of a slot can be stopped.
 #[derive(Debug)]
-pub struct Crowd<T>(Arc<Shared<T>>);
+pub struct SlotPool<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T> {
@@ -57,7 +57,7 @@ pub struct Admitted<T> {
     number: u64,
 }
 
-impl<T> Crowd<T> {
+impl<T> SlotPool<T> {
     /// Creates a pool of `total_max` slots, of which one owner may have at most `per_owner_max`. Both must be at least
     /// 1.
     pub fn new(total_max: usize, per_owner_max: usize) -> Self {
@@ -94,7 +94,9 @@ impl<T> Crowd<T> {
         let displaced = if state.by_owner.get(&owner).map_or(0, BTreeMap::len) >= self.0.per_owner_max {
             state.evict_oldest(owner)
         } else if state.total >= self.0.total_max {
-            state.largest_owner().and_then(|largest_owner| state.evict_oldest(largest_owner))
+            state
+                .largest_owner()
+                .and_then(|largest_owner| state.evict_oldest(largest_owner))
         } else {
             None
         };
@@ -155,7 +157,7 @@ mod tests {
 
     #[test]
     fn when_full_the_source_with_most_places_loses_its_oldest() {
-        let pool = Crowd::new(3, 3);
+        let pool = SlotPool::new(3, 3);
         let mut places = Vec::new();
         let mut enter = |owner, name: &'static str| {
             let (place, displaced) = pool.enter(owner, name);
@@ -174,7 +176,7 @@ mod tests {
     fn among_sources_with_equal_places_the_oldest_guest_leaves() {
         // Not simply the source with the greatest address.
         for order in [[1, 2, 3, 4], [4, 3, 2, 1], [2, 4, 1, 3]] {
-            let pool = Crowd::new(3, 3);
+            let pool = SlotPool::new(3, 3);
             let mut places = Vec::new();
             let left: Vec<Option<u8>> = order
                 .iter()
@@ -190,14 +192,14 @@ mod tests {
 
     #[test]
     fn a_source_at_its_limit_displaces_its_own() {
-        let pool = Crowd::new(10, 2);
+        let pool = SlotPool::new(10, 2);
         let entered = [(1, 'a'), (1, 'b'), (2, 'c'), (1, 'd')].map(|(owner, name)| pool.enter(at(owner), name));
         assert_eq!(entered.map(|(_, displaced)| displaced), [None, None, None, Some('a')]);
     }
 
     #[test]
     fn a_dropped_place_is_freed_once() {
-        let pool = Crowd::new(2, 1);
+        let pool = SlotPool::new(2, 1);
         let (first, _) = pool.enter(at(1), ());
         let (second, displaced) = pool.enter(at(1), ());
         assert_eq!(displaced, Some(()));

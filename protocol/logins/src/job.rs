@@ -33,14 +33,14 @@ pub struct Job {
 /// An identifying claim is missing or unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the claim '{0}', which identifies the job, is missing, empty or too long")]
-pub struct Nameless(pub String);
+pub struct MissingIdentityClaim(pub String);
 
 impl Job {
     /// Derives a job's identity from its token's claims.
     ///
     /// # Errors
-    /// [`Nameless`].
-    pub fn of(issuer: &v1::SetIssuer, claims: BTreeMap<String, String>) -> Result<Self, Nameless> {
+    /// [`MissingIdentityClaim`].
+    pub fn of(issuer: &v1::SetIssuer, claims: BTreeMap<String, String>) -> Result<Self, MissingIdentityClaim> {
         let is_usable = |text: &&String| {
             !text.is_empty()
                 && text.len() <= IDENTITY_CLAIM_BYTES_MAX
@@ -48,7 +48,10 @@ impl Job {
         };
         let mut identity_claims = Vec::with_capacity(issuer.who.len());
         for name in &issuer.who {
-            let value = claims.get(name).filter(is_usable).ok_or_else(|| Nameless(name.clone()))?;
+            let value = claims
+                .get(name)
+                .filter(is_usable)
+                .ok_or_else(|| MissingIdentityClaim(name.clone()))?;
             identity_claims.push((name.as_str(), value.as_str()));
         }
         // Jobs that outsiders can start have groups of their own, so a policy must name these explicitly.
@@ -68,18 +71,24 @@ impl Job {
         let fields: Vec<&[u8]> = [b"symbolon/v1/job", issuer.id.as_ref()]
             .into_iter()
             .chain(
-                identity_claims.iter()
+                identity_claims
+                    .iter()
                     .flat_map(|(claim, value)| [claim.as_bytes(), value.as_bytes()]),
             )
             .collect();
         let mut id = [0; 16];
         id.copy_from_slice(sha256(&enc(&fields)).first_chunk::<16>().unwrap_or(&[0; 16]));
         let display_name = claims.get(&issuer.named).filter(is_usable).map(String::as_str);
-        let display_name = display_name.or(identity_claims.first().map(|(_, value)| *value)).unwrap_or_default();
+        let display_name = display_name
+            .or(identity_claims.first().map(|(_, value)| *value))
+            .unwrap_or_default();
         let audit_claims = issuer.who.iter().chain(&issuer.noted);
         let audit_claims = audit_claims.filter_map(|claim| Some(format!("{claim}={}", claims.get(claim)?)));
         let note = audit_claims.collect::<Vec<_>>().join(" ");
-        let note: String = truncate_text(&note, NOTE_BYTES_MAX).chars().filter(|c| !c.is_control()).collect();
+        let note: String = truncate_text(&note, NOTE_BYTES_MAX)
+            .chars()
+            .filter(|c| !c.is_control())
+            .collect();
         Ok(Self {
             id: PrincipalId(id),
             name: format!("{}:{}", issuer.name, truncate_text(display_name, NAME_BYTES_MAX)),
@@ -99,7 +108,7 @@ const BY_ANYONE: &str = ":by-anyone:";
 
 /// Returns whether outside contributors can start the job with these groups.
 #[must_use]
-pub fn is_by_outsiders(groups: &[String]) -> bool {
+pub fn is_open_to_outside_contributors(groups: &[String]) -> bool {
     groups.iter().all(|group| group.contains(BY_ANYONE))
 }
 

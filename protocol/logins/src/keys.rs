@@ -39,7 +39,11 @@ const KEY_TYPE_MEMBERS: [(&str, &[&str]); 3] = [
 pub fn read(json: &[u8]) -> Result<Vec<v1::IssuerKey>, BadKeys> {
     let set: Value = serde_json::from_slice(json).map_err(|_| BadKeys::Form)?;
     let published = set.get("keys").and_then(Value::as_array).ok_or(BadKeys::Form)?;
-    let mut keys: Vec<v1::IssuerKey> = published.iter().filter_map(Value::as_object).filter_map(canonical_key).collect();
+    let mut keys: Vec<v1::IssuerKey> = published
+        .iter()
+        .filter_map(Value::as_object)
+        .filter_map(canonical_key)
+        .collect();
     keys.sort_unstable_by(|a, b| (&a.id, &a.jwk).cmp(&(&b.id, &b.jwk)));
     keys.dedup();
     match keys.len() {
@@ -58,10 +62,14 @@ fn canonical_key(object: &Map<String, Value>) -> Option<v1::IssuerKey> {
         return None;
     }
     let allows_verify = |operations: &Value| {
-        operations.as_array()
+        operations
+            .as_array()
             .is_some_and(|operations| operations.iter().any(|operation| operation.as_str() == Some("verify")))
     };
-    if object.get("key_ops").is_some_and(|operations| !allows_verify(operations)) {
+    if object
+        .get("key_ops")
+        .is_some_and(|operations| !allows_verify(operations))
+    {
         return None;
     }
     let members: Option<Vec<String>> = members

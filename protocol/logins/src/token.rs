@@ -99,7 +99,10 @@ impl<'a> Token<'a> {
         let [header, claims, _signature] = parts.as_slice() else {
             return Err(BadToken::Parts);
         };
-        let (header, claims) = (decode_object(header, "its header")?, decode_object(claims, "its content")?);
+        let (header, claims) = (
+            decode_object(header, "its header")?,
+            decode_object(claims, "its content")?,
+        );
         if header.contains_key("crit") {
             return Err(BadToken::Critical);
         }
@@ -215,7 +218,8 @@ fn flatten(above: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap<
             // A tag holds one value, so each member of a list gets its own: `groups[deployers]`.
             Claim::List(members) if name != "aud" => {
                 for member in members.iter().filter_map(Claim::text) {
-                    output.entry(format!("{name}[{member}]"))
+                    output
+                        .entry(format!("{name}[{member}]"))
                         .or_insert_with(|| true.to_string());
                 }
                 return true;

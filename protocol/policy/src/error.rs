@@ -223,7 +223,10 @@ impl Problems {
         if problems.is_empty() {
             None
         } else {
-            Some(Self { listed: problems, omitted })
+            Some(Self {
+                listed: problems,
+                omitted,
+            })
         }
     }
 

@@ -154,7 +154,9 @@ impl Index {
 
     /// Returns whether a policy names one of these groups in its scope, for an action that jobs can perform.
     pub(crate) fn mentions_any_group(&self, groups: &[String]) -> bool {
-        let keys = groups.iter().filter_map(|group| self.find_entity_key(EntityKind::Group, group));
+        let keys = groups
+            .iter()
+            .filter_map(|group| self.find_entity_key(EntityKind::Group, group));
         keys.into_iter().any(|key| {
             let actions = [Action::Read, Action::List, Action::ReadMetadata];
             actions

@@ -120,7 +120,11 @@ impl AttributeSet {
                 needs = needs.and(Self::bit(attribute));
             }
         }
-        if context_uses == context_reads { needs } else { Self::ALL }
+        if context_uses == context_reads {
+            needs
+        } else {
+            Self::ALL
+        }
     }
 
     const fn bit(attribute: Attribute) -> Self {
@@ -154,9 +158,9 @@ mod tests {
     }
 
     fn set_of(attributes: &[Attribute]) -> AttributeSet {
-        attributes
-            .iter()
-            .fold(AttributeSet::NONE, |set, attribute| set.and(AttributeSet::bit(*attribute)))
+        attributes.iter().fold(AttributeSet::NONE, |set, attribute| {
+            set.and(AttributeSet::bit(*attribute))
+        })
     }
 
     #[test]

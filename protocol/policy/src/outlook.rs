@@ -74,7 +74,8 @@ impl PolicySet {
         for number in self.index.candidates(&request) {
             let Some(member) = self.member(number) else { continue };
             // A job's claims are also unknown in advance, like the context.
-            let may_depend_on_claims = request.principal.kind == PrincipalKind::Job && member.policy.has_non_scope_constraint();
+            let may_depend_on_claims =
+                request.principal.kind == PrincipalKind::Job && member.policy.has_non_scope_constraint();
             let conditional = member.needs.uses_context() || may_depend_on_claims;
             let applies = match conditional {
                 true => entity_types_match(&member.policy, &request, true),

@@ -62,7 +62,10 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
         match token {
             Token::Slot => return Err(ScanError::Template { at }),
             Token::End => {
-                scanned.extend(text.get(statement_start..lexer.at).map(|text| Statement { text, start: statement_start }));
+                scanned.extend(text.get(statement_start..lexer.at).map(|text| Statement {
+                    text,
+                    start: statement_start,
+                }));
                 start = None;
                 tracker = DepthTracker::default();
             }
@@ -77,7 +80,10 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
     }
     // Text after the last `;` also counts as a statement, so that Cedar reports what is missing.
     if let Some(tail_start) = start {
-        scanned.extend(text.get(tail_start..).map(|text| Statement { text, start: tail_start }));
+        scanned.extend(text.get(tail_start..).map(|text| Statement {
+            text,
+            start: tail_start,
+        }));
     }
     Ok(scanned)
 }

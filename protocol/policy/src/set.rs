@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cedar_policy::{Policy, ResourceConstraint};
 
-use crate::claims::{describe_expiry, describe_claim_mismatch};
+use crate::claims::{describe_claim_mismatch, describe_expiry};
 use crate::compile::{CheckedPolicy, CheckedSources, check, check_and_sort_sources};
 use crate::decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 use crate::digest::FieldHash;
@@ -154,7 +154,9 @@ impl PolicySet {
 
     /// Returns the policies that use the region from which a request comes, which no node knows.
     pub fn asking_for_region(&self) -> impl Iterator<Item = &PolicyRef> {
-        let uses_region = |member: &&Arc<CheckedPolicy>| member.needs != AttributeSet::ALL && member.needs.has(Attribute::SourceRegion);
+        let uses_region = |member: &&Arc<CheckedPolicy>| {
+            member.needs != AttributeSet::ALL && member.needs.has(Attribute::SourceRegion)
+        };
         self.members.iter().filter(uses_region).map(|member| &member.reference)
     }
 

@@ -29,7 +29,10 @@ pub enum NoAnswer {
 /// [`NoAnswer`], which includes a response of more than `bytes_max` bytes.
 pub async fn exchange(connection: &Connection, request: Bytes, bytes_max: usize) -> Result<Vec<u8>, NoAnswer> {
     let (stream, mut receive) = connection.open_bi().await.map_err(NoAnswer::NotSent)?;
-    let mut request_stream = RequestStream { stream, is_complete: false };
+    let mut request_stream = RequestStream {
+        stream,
+        is_complete: false,
+    };
     let mut response = pin!(receive.read_to_end(bytes_max));
     let result = tokio::select! {
         biased;

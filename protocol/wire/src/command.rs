@@ -4,7 +4,7 @@
 //! to the same bytes is refused, so that unknown and repeated fields cannot hide.
 
 use crate::Code;
-use crate::frame::{self, NESTING_DEPTH, FrameError};
+use crate::frame::{self, FrameError, NESTING_DEPTH};
 use crate::ids::{ClusterId, PrincipalId};
 use crate::limits::{COMMAND_BYTES_MAX, FIELDS_MAX, SIGNATURES_MAX};
 use crate::v1::{self, command_body::Payload};

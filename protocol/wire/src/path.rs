@@ -242,7 +242,10 @@ fn check_character(position: usize, character: char) -> Result<(), BadPath> {
             position,
             code: u32::from(control),
         }),
-        ascii if ascii.is_ascii() => Err(BadPath::NotAllowed { position, found: character }),
+        ascii if ascii.is_ascii() => Err(BadPath::NotAllowed {
+            position,
+            found: character,
+        }),
         other => Err(BadPath::NotAscii {
             position,
             code: u32::from(other),

@@ -2,7 +2,7 @@
 //! the message in a protobuf field that no generated type has, so that none can print it. A build that does not know
 //! the field skips it.
 
-use crate::frame::{NESTING_DEPTH, FrameError, check_fields};
+use crate::frame::{FrameError, NESTING_DEPTH, check_fields};
 use crate::limits::{FIELDS_MAX, PEER_ANSWER_BYTES_MAX};
 use crate::v1;
 use bytes::Bytes;

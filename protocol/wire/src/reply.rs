@@ -1,6 +1,6 @@
 //! The one message with key material: a read reply and the fragment that follows it.
 
-use crate::frame::{NESTING_DEPTH, FrameError, check_fields};
+use crate::frame::{FrameError, NESTING_DEPTH, check_fields};
 use crate::limits::{RESPONSE_BYTES_MAX, RESPONSE_FIELDS_MAX};
 use crate::v1;
 use bytes::Bytes;

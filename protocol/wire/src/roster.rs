@@ -403,7 +403,12 @@ impl RosterDraft {
     }
 }
 
-pub(crate) fn verify_signature(verify: &dyn Verify, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> Option<()> {
+pub(crate) fn verify_signature(
+    verify: &dyn Verify,
+    key: &VerifyingKey,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<()> {
     verify.p256(key, message, signature.try_into().ok()?).ok()
 }
 

@@ -13,7 +13,7 @@ use symbolon_crypto::provider::Verify;
 use crate::command::ParsedCommand;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::operators::{BadChange, Operators};
-use crate::roster::{Operator, Roster, RosterError, verify_signature, decode};
+use crate::roster::{Operator, Roster, RosterError, decode, verify_signature};
 use crate::statements::roster_signature;
 use crate::v1;
 
@@ -260,7 +260,11 @@ impl Rosters {
         self.verify_step(step, verify).map(|(_, next, _)| next)
     }
 
-    fn verify_step(&self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<(v1::Roster, Roster, Operators), BadStep> {
+    fn verify_step(
+        &self,
+        step: &v1::RosterStep,
+        verify: &dyn Verify,
+    ) -> Result<(v1::Roster, Roster, Operators), BadStep> {
         let encoded = step.roster.as_ref().map(Message::encode_to_vec).unwrap_or_default();
         let (message, next) = decode(encoded.into())?;
         let newest = &self.newest;

@@ -240,7 +240,11 @@ impl Keys {
     /// Returns the share that was stored as `bytes`, if it belongs to these keys.
     #[must_use]
     pub fn find_share(&self, bytes: &Secret<32>) -> Option<Share> {
-        Share::find(bytes, &self.complete_dealings()?, u16::try_from(self.holders.len()).ok()?)
+        Share::find(
+            bytes,
+            &self.complete_dealings()?,
+            u16::try_from(self.holders.len()).ok()?,
+        )
     }
 
     /// Returns the public part of a holder's share.

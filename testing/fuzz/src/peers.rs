@@ -8,7 +8,7 @@ use symbolon_crypto::merkle::{Tree, consistency_proof, leaf_hash};
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::sign::Ed25519SigningKey;
 use symbolon_custody::admission::Admission;
-use symbolon_custody::witness::{Answer, Collecting, Cosigner, Memory, NotRemembered, Witness};
+use symbolon_custody::witness::{Answer, CosignatureCollector, Cosigner, Memory, NoteNotStored, Witness};
 use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::{Message, audit, frame, v1};
 
@@ -41,7 +41,7 @@ pub(crate) fn answer(data: &[u8]) {
         }
         Some(v1::peer_response::Result::Cosigned(cosigned)) => {
             let note = String::from_utf8(crate::notes::note(7)).expect("a note is text");
-            let mut collecting = Collecting::new(base.roster.cluster, note);
+            let mut collecting = CosignatureCollector::new(base.roster.cluster, note);
             let key = Ed25519SigningKey::generate(&mut rng(6)).verifying_key();
             if let Ok(line) = std::str::from_utf8(&cosigned.signature) {
                 let _ = collecting.add(2, &key, line, &Lenient);
@@ -140,9 +140,9 @@ struct Disk {
 }
 
 impl Disk {
-    fn keep<T>(&self, place: &Mutex<Option<T>>, what: T) -> Result<(), NotRemembered> {
+    fn keep<T>(&self, place: &Mutex<Option<T>>, what: T) -> Result<(), NoteNotStored> {
         if *self.full.lock().expect("not poisoned") {
-            return Err(NotRemembered {
+            return Err(NoteNotStored {
                 reason: "full".to_owned(),
             });
         }
@@ -159,11 +159,11 @@ impl Disk {
 }
 
 impl Memory for Disk {
-    async fn remember(&self, _: u16, note: Bytes) -> Result<(), NotRemembered> {
+    async fn remember(&self, _: u16, note: Bytes) -> Result<(), NoteNotStored> {
         self.keep(&self.note, note)
     }
 
-    async fn keep_fork(&self, _: u16, first: Bytes, second: Bytes) -> Result<(), NotRemembered> {
+    async fn keep_fork(&self, _: u16, first: Bytes, second: Bytes) -> Result<(), NoteNotStored> {
         self.keep(&self.fork, (first, second))
     }
 }

@@ -293,7 +293,7 @@ impl Gate {
                 listing % 5 == 0,
             );
             let ruling = ruled.expect("state is whole");
-            assert!(ruling.release_of().is_none(), "an answer releases nothing");
+            assert!(ruling.released_record_hash().is_none(), "an answer releases nothing");
             self.asked.push(RulingCase { ruling, version: None });
             return;
         }
@@ -304,7 +304,7 @@ impl Gate {
             .may(moment, key, version, source)
             .filter(|_| path == PATH && in_step);
         assert_eq!(
-            ruling.release_of().is_some(),
+            ruling.released_record_hash().is_some(),
             may.is_some(),
             "the gate and its rule differ: {step:?}"
         );

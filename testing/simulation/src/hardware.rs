@@ -22,7 +22,8 @@ use symbolon_node_core::fences::Fences;
 use symbolon_node_core::sabotage::Malice;
 use symbolon_node_core::succession::known_rosters;
 use symbolon_node_core::{
-    AuditMode, Boot, Deeds, Host, Member, NoPlatforms, Parts, StartError, TokenAlone, count_boot, keep_own_boots,
+    AuditMode, Boot, Host, Member, NoIssuerKeySource, NoUnsealKeys, Parts, PendingAuditEntries, StartError, count_boot,
+    keep_own_boots,
 };
 use symbolon_store::{AuditLog, MemoryDisk, Options, Store};
 use symbolon_wire::audit;
@@ -182,10 +183,10 @@ impl Hardware {
             snapshot_bytes: MARK_BYTES,
             audit: AuditMode::Durable,
             archive: None,
-            deeds: (deeds, Deeds::new(done)),
+            deeds: (deeds, PendingAuditEntries::new(done)),
             token: "simulated".to_owned(),
-            platforms: Arc::new(NoPlatforms),
-            unseal: Arc::new(TokenAlone),
+            platforms: Arc::new(NoIssuerKeySource),
+            unseal: Arc::new(NoUnsealKeys),
             restored_ms: 0,
             address: String::new(),
             observe: Box::new(move |machine| Box::new(Watched::new(machine, node, watched))),

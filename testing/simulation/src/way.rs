@@ -16,7 +16,7 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_crypto::sign::VerifyingKey;
-use symbolon_node_core::peer_requests::{self, NotIntroduced};
+use symbolon_node_core::peer_requests::{self, IntroductionError};
 use symbolon_node_core::requests::{self, Client};
 use symbolon_node_core::{Member, PeerError, Peers};
 use symbolon_wire::Code;
@@ -183,8 +183,8 @@ impl Door {
             let tls_key = VerifyingKey::parse(&boot.tls_key).ok()?;
             match peer_requests::introduced(&self.member, node, &tls_key, &hello) {
                 Ok(_) => drop(lock(&self.introduced).insert(node, Arc::clone(&boot))),
-                Err(NotIntroduced::Told(refusal)) => return Some(refusal),
-                Err(NotIntroduced::Stranger) => return None,
+                Err(IntroductionError::Told(refusal)) => return Some(refusal),
+                Err(IntroductionError::Stranger) => return None,
             }
         }
         let proposes = |bytes: &Bytes| {

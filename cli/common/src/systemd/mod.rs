@@ -21,20 +21,23 @@ const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "N
 pub struct Systemd {
     folder: PathBuf,
     /// Whether the units belong to this user (`systemctl --user`) instead of the machine.
-    pub is_of_user: bool,
+    pub is_user_instance: bool,
 }
 
 impl Systemd {
     /// Selects the system instance for root, unless `of_user` is set, and otherwise the user's instance.
     pub fn new(of_user: bool) -> Result<Self, Error> {
-        let is_of_user = of_user || !geteuid().is_root();
-        let folder = match is_of_user {
+        let is_user_instance = of_user || !geteuid().is_root();
+        let folder = match is_user_instance {
             true => std::env::home_dir()
                 .ok_or_else(|| local("HOME is not set"))?
                 .join(".config/systemd/user"),
             false => PathBuf::from("/etc/systemd/system"),
         };
-        Ok(Self { folder, is_of_user })
+        Ok(Self {
+            folder,
+            is_user_instance,
+        })
     }
 
     /// Returns the path of a unit's file.
@@ -44,7 +47,7 @@ impl Systemd {
 
     /// Returns the `systemctl` command for this instance, as a user would type it.
     pub fn command(&self) -> &'static str {
-        if self.is_of_user {
+        if self.is_user_instance {
             "systemctl --user"
         } else {
             "systemctl"
@@ -52,9 +55,10 @@ impl Systemd {
     }
 
     fn systemctl(&self, words: &[&str]) -> Result<(), Error> {
-        let failed = |reason: &str| local(format!("{} {} fails", self.command(), words.join(" "))).because(reason.trim());
+        let failed =
+            |reason: &str| local(format!("{} {} fails", self.command(), words.join(" "))).because(reason.trim());
         let output = Command::new("systemctl")
-            .args(self.is_of_user.then_some("--user"))
+            .args(self.is_user_instance.then_some("--user"))
             .args(words)
             .output();
         match output.map_err(|error| failed(&error.to_string()))? {
@@ -76,7 +80,7 @@ impl Systemd {
 
     /// Returns the sandbox if the unit is to have one, after preparing for it. A user's services have none.
     pub fn confine(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
-        if self.is_of_user || no_sandbox {
+        if self.is_user_instance || no_sandbox {
             return Ok(None);
         }
         let path = self.path(unit);
@@ -102,9 +106,9 @@ impl Systemd {
             .flat_map(|name| [(*name).to_owned(), name.to_lowercase()]);
         let line = |name: String| {
             let value = std::env::var(&name).ok()?;
-            let escaped = ['\\', '"', '$', '`']
-                .iter()
-                .fold(value, |value, character| value.replace(*character, &format!("\\{character}")));
+            let escaped = ['\\', '"', '$', '`'].iter().fold(value, |value, character| {
+                value.replace(*character, &format!("\\{character}"))
+            });
             Some(format!("{name}=\"{escaped}\"\n"))
         };
         let (lines, path): (String, _) = (names.filter_map(line).collect(), self.path(&format!("{unit}.env")));
@@ -128,7 +132,7 @@ impl Systemd {
     ) -> Result<T, Error> {
         let path = self.path(unit);
         let before = std::fs::read_to_string(&path).ok();
-        let target = if self.is_of_user { "default" } else { "multi-user" };
+        let target = if self.is_user_instance { "default" } else { "multi-user" };
         let proxy_file = self.path(&format!("{unit}.env"));
         let proxy_before = std::fs::read(&proxy_file).ok();
         let confinement = sandbox.map(Sandbox::settings).transpose()?.unwrap_or_default();
@@ -147,7 +151,7 @@ impl Systemd {
             Ok(()) => health_check.await,
             Err(error) => Err(error),
         };
-        if result.is_ok() && self.is_of_user {
+        if result.is_ok() && self.is_user_instance {
             say("note: a user's service runs only while that user is logged in, until: loginctl enable-linger");
         }
         result.map_err(|error| {

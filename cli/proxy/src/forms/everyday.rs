@@ -13,11 +13,11 @@ const AFFIX_BYTES_MAX: usize = 3;
 /// Returns whether a text consists of ordinary words and numbers, as the names of users, hosts, regions and files do.
 /// Keys and good passwords mix letters and digits.
 #[must_use]
-pub fn is_everyday(text: &[u8]) -> bool {
+pub fn is_ordinary_text(text: &[u8]) -> bool {
     text.split(|byte| b"-_./:@,+=*?&~% ".contains(byte)).all(is_word)
 }
 
-/// Works like [`is_everyday`], but for a line of a longer text, such as `"type": "service_account",`.
+/// Works like [`is_ordinary_text`], but for a line of a longer text, such as `"type": "service_account",`.
 pub(crate) fn is_everyday_line(text: &[u8]) -> bool {
     text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'+' && *byte < 0x80)
         .all(is_word)
@@ -73,7 +73,7 @@ mod tests {
             "",
         ];
         for text in settings {
-            assert!(is_everyday(text.as_bytes()), "{text}");
+            assert!(is_ordinary_text(text.as_bytes()), "{text}");
         }
         let secrets = [
             "hunter2222",
@@ -87,7 +87,7 @@ mod tests {
             "caf\u{e9}!",
         ];
         for text in secrets {
-            assert!(!is_everyday(text.as_bytes()), "{text}");
+            assert!(!is_ordinary_text(text.as_bytes()), "{text}");
         }
         assert!(is_everyday_line(br#"  "type": "service_account","#) && !is_everyday_line(b"MHcCAQEEIB"));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 
 use super::vendors::{Body, VENDORS};
-use super::{KeyMatch, Place, is_everyday, is_random, slice_from, is_placeholder};
+use super::{KeyMatch, Place, is_ordinary_text, is_placeholder, is_random, slice_from};
 use crate::apis::Apis;
 
 const URL_MARKER: &str = "://";
@@ -67,7 +67,12 @@ impl Forms {
         let prefixes = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::DFA))
             .match_kind(MatchKind::LeftmostLongest)
-            .build(forms.keys().map(String::as_str).chain([URL_MARKER, PRIVATE_KEY_MARKER, AZURE_MARKER]))?;
+            .build(
+                forms
+                    .keys()
+                    .map(String::as_str)
+                    .chain([URL_MARKER, PRIVATE_KEY_MARKER, AZURE_MARKER]),
+            )?;
         Ok(Self { prefixes, forms })
     }
 
@@ -138,7 +143,9 @@ impl Forms {
 fn azure_key(text: &str, mark: usize) -> Option<KeyMatch> {
     let start = mark.checked_sub(52)?;
     let is_letter = |letter: char| letter.is_ascii_alphanumeric();
-    let key = slice_from(text, start, KEY_BYTES_MAX).split(|letter| !is_letter(letter)).next()?;
+    let key = slice_from(text, start, KEY_BYTES_MAX)
+        .split(|letter| !is_letter(letter))
+        .next()?;
     let fits = (84..=88).contains(&key.len()) && !text.get(..start)?.ends_with(is_letter);
     (fits && is_random(key) && !is_placeholder(key)).then(|| KeyMatch::new("azure", start, ("", key)))
 }
@@ -175,7 +182,7 @@ fn password(text: &str, offset: usize, place: Place) -> Option<KeyMatch> {
         || ["localhost", "127.", "0.0.0.0", "[::1]"]
             .iter()
             .any(|prefix| host.starts_with(prefix));
-    let is_real = match is_everyday(password.as_bytes()) {
+    let is_real = match is_ordinary_text(password.as_bytes()) {
         true => place >= Place::Logins && host.contains('.') && !["", "password", "pass"].contains(&password),
         // Manuals write `user[:password]@host`.
         false => {

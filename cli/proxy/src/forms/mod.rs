@@ -10,7 +10,7 @@ mod vendors;
 
 use std::ops::Range;
 
-pub use everyday::is_everyday;
+pub use everyday::is_ordinary_text;
 pub use known::Forms;
 pub use place::Place;
 
@@ -112,7 +112,9 @@ fn is_random(text: &str) -> bool {
     let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
     let (lowercase, capitals) = (count(u8::is_ascii_lowercase), count(u8::is_ascii_uppercase));
     let transitions = text.as_bytes().array_windows().filter(|[previous, next]| {
-        previous.is_ascii_alphanumeric() && next.is_ascii_alphanumeric() && previous.is_ascii_digit() != next.is_ascii_digit()
+        previous.is_ascii_alphanumeric()
+            && next.is_ascii_alphanumeric()
+            && previous.is_ascii_digit() != next.is_ascii_digit()
     });
     // Most letters of a name such as `DBSubnetGroups` are part of words.
     let words = text
@@ -120,7 +122,7 @@ fn is_random(text: &str) -> bool {
         .filter(|run| run.len() >= 3 && run.contains(['a', 'e', 'i', 'o', 'u']));
     let is_name = count(u8::is_ascii_digit) == 0 && 2 * words.map(str::len).sum::<usize>() >= text.len();
     let mixes = transitions.count() >= 3 || 4 * lowercase.min(capitals) >= (lowercase + capitals).max(8) && !is_name;
-    mixes && !is_everyday(text.as_bytes())
+    mixes && !is_ordinary_text(text.as_bytes())
 }
 
 /// Returns whether the text only stands for a key: a sample in a manual or template, or our placeholder or reference.
@@ -162,5 +164,7 @@ fn is_placeholder(text: &str) -> bool {
         || REFERENCE_PREFIXES.iter().any(|word| lowercase.starts_with(word))
         || named::is_reference(text)
         || named::is_sample(text)
-        || text.strip_prefix('$').is_some_and(|name| is_everyday(name.as_bytes()))
+        || text
+            .strip_prefix('$')
+            .is_some_and(|name| is_ordinary_text(name.as_bytes()))
 }

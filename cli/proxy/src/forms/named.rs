@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::is_everyday;
+use super::is_ordinary_text;
 use super::key_names::{PASSWORDS, means_key};
 use crate::apis::Apis;
 
@@ -13,14 +13,14 @@ const DESCRIPTIVE_SUFFIXES: [&str; 12] = [
 ];
 
 /// The length from which an unbroken run of letters and digits counts as a key. Ids of teams and channels are shorter.
-pub const KEY_LETTERS: usize = 20;
+pub const KEY_CHARS_MIN: usize = 20;
 
 /// Returns whether a variable may hold a key instead of a plain setting.
 #[must_use]
 pub fn holds_key(name: &str, value: &str, apis: &Apis) -> bool {
     let is_path = value.starts_with(['/', '~', '.']);
     let mut parts = value.split(|letter: char| !letter.is_ascii_alphanumeric());
-    let is_long = parts.any(|part| part.len() >= KEY_LETTERS && !is_everyday(part.as_bytes()));
+    let is_long = parts.any(|part| part.len() >= KEY_CHARS_MIN && !is_ordinary_text(part.as_bytes()));
     let mut nested = pairs(value).filter_map(|(name, range)| Some((name, value.get(range)?)));
     is_named(name, value)
         || is_key(value, apis)
@@ -57,7 +57,8 @@ pub fn is_reference(value: &str) -> bool {
 fn is_password(name: &str) -> bool {
     let mut parts = name.split(['_', '-']).rev();
     parts.next().is_some_and(|last| {
-        PASSWORDS.contains(&last) || !DESCRIPTIVE_SUFFIXES.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
+        PASSWORDS.contains(&last)
+            || !DESCRIPTIVE_SUFFIXES.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
     })
 }
 
@@ -123,5 +124,6 @@ pub fn is_key(text: &str, apis: &Apis) -> bool {
     let mut forms = services.flat_map(|service| service.key_forms);
     has_password
         || has_login
-        || forms.any(|(prefix, _)| !prefix.is_empty() && text.starts_with(&prefix) && !is_everyday(text.as_bytes()))
+        || forms
+            .any(|(prefix, _)| !prefix.is_empty() && text.starts_with(&prefix) && !is_ordinary_text(text.as_bytes()))
 }

@@ -53,7 +53,9 @@ impl Place {
             () if has(name, TEST_WORDS) => Self::Tests,
             () if name.contains("pgpass") && !list_contains(CODE_EXTENSIONS, extension) => Self::Pgpass,
             () if is_in(TRANSLATION_DIRS) || has(name, "lock") => Self::Code,
-            () if list_contains(SETTINGS_EXTENSIONS, extension) || list_contains(SCRIPT_EXTENSIONS, extension) => Self::Settings,
+            () if list_contains(SETTINGS_EXTENSIONS, extension) || list_contains(SCRIPT_EXTENSIONS, extension) => {
+                Self::Settings
+            }
             () if name == "credentials" || name.strip_prefix('.') == Some(extension) => Self::Logins,
             () => Self::Code,
         }
@@ -69,6 +71,8 @@ impl Place {
             .to_ascii_lowercase();
         let extension = name.rsplit('.').next().unwrap_or_default();
         let has_env = name.split(['.', '-', '_']).skip(1).any(|part| part == "env") && name.contains(".env");
-        (has_env || name.starts_with(".dev.vars")) && !list_contains(CODE_EXTENSIONS, extension) && !list_contains(SETTINGS_EXTENSIONS, extension)
+        (has_env || name.starts_with(".dev.vars"))
+            && !list_contains(CODE_EXTENSIONS, extension)
+            && !list_contains(SETTINGS_EXTENSIONS, extension)
     }
 }

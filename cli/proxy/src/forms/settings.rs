@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
 use super::key_names::{PASSWORDS, may_mean_key};
-use super::{KeyMatch, Place, is_everyday, is_random, slice_from, is_placeholder};
+use super::{KeyMatch, Place, is_ordinary_text, is_placeholder, is_random, slice_from};
 
 /// Words that show that a name does not refer to a secret.
 const NON_SECRET_WORDS: [&str; 21] = [
@@ -146,7 +146,7 @@ fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
 /// Returns the default value in `${NAME:-otherwise}`, unless it is a plain word.
 fn fallback(value: &str) -> Option<&str> {
     let (_, otherwise) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
-    (!is_everyday(otherwise.as_bytes())).then_some(otherwise)
+    (!is_ordinary_text(otherwise.as_bytes())).then_some(otherwise)
 }
 
 fn is_key(value: &str, is_password: bool, place: Place) -> bool {
@@ -186,7 +186,7 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
                 && value.len() >= 6
                 && (is_random(value) || has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) && !value.contains('.'))
         }
-        (false, Place::Logins) => is_word && value.len() >= 8 && !is_everyday(value.as_bytes()),
+        (false, Place::Logins) => is_word && value.len() >= 8 && !is_ordinary_text(value.as_bytes()),
         (false, _) => is_word && value.len() >= 16 && is_random(value),
     }
 }

@@ -144,7 +144,9 @@ fn backslash(escape: &[u8]) -> Escape {
             let octal = digits.iter().try_fold(0_u32, |sum, digit| {
                 (b'0'..=b'7').contains(digit).then(|| sum * 8 + u32::from(digit - b'0'))
             });
-            octal.and_then(|byte| u8::try_from(byte).ok()).map_or(Escape::Invalid, single_byte)
+            octal
+                .and_then(|byte| u8::try_from(byte).ok())
+                .map_or(Escape::Invalid, single_byte)
         }
         [_, b'n'] => single_byte(b'\n'),
         [_, b'r'] => single_byte(b'\r'),

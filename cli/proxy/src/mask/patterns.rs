@@ -227,7 +227,9 @@ impl SearchState {
             let state_length = automaton.length(*state) as usize;
             starts.drain(..starts.len().saturating_sub(state_length));
             if let Some(length) = automaton.match_lengths.get(state) {
-                let first = state_length.checked_sub(*length as usize).and_then(|first| starts.get(first));
+                let first = state_length
+                    .checked_sub(*length as usize)
+                    .and_then(|first| starts.get(first));
                 on_match(first.copied().unwrap_or(at));
             }
         });

@@ -69,10 +69,16 @@ pub(super) fn copy(
         let has_masked = stream.has_masked();
         if !more {
             stream.finish(&mut output);
-            return write_output(&mut to, &output).map(|_| CopyOutcome { has_masked, is_still_open });
+            return write_output(&mut to, &output).map(|_| CopyOutcome {
+                has_masked,
+                is_still_open,
+            });
         }
         if !write_output(&mut to, &output)? {
-            return Ok(CopyOutcome { has_masked, is_still_open });
+            return Ok(CopyOutcome {
+                has_masked,
+                is_still_open,
+            });
         }
     }
 }

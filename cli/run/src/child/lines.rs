@@ -35,7 +35,11 @@ pub(super) struct FilteredWriter<W: Write> {
 impl<W: Write> FilteredWriter<W> {
     pub(super) fn new(filter: Arc<dyn LineFilter>, to: W) -> Self {
         let partial_line = Vec::new();
-        Self { filter, to, partial_line }
+        Self {
+            filter,
+            to,
+            partial_line,
+        }
     }
 
     fn end_line(&mut self) -> io::Result<()> {

@@ -40,7 +40,7 @@ use crate::sandbox;
 use crate::sandbox::Isolation;
 use copy::CopyOutcome;
 use group::GroupSentinel;
-use lines::{LineFilter, FilteredWriter};
+use lines::{FilteredWriter, LineFilter};
 pub use messages::tell;
 use signals::ReceivedSignal;
 use terminal::Terminal;
@@ -50,7 +50,7 @@ const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
 
 /// Path of this program; it works even where the program's file is hidden.
-pub const OURSELVES: &str = "/proc/self/exe";
+pub const SELF_EXE: &str = "/proc/self/exe";
 
 /// Runs an internal subcommand, with which this program starts itself as a helper. Returns `None` for other arguments.
 pub fn helper(args: &[OsString]) -> Option<Result<u8, Error>> {
@@ -83,7 +83,7 @@ fn code_of_signal(signal: Signal) -> u8 {
 static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Terminates this process with SIGINT if Ctrl-C terminated the command. Scripts would continue after a mere exit code.
-pub fn end_as_interrupted(code: u8) {
+pub fn exit_if_interrupted(code: u8) {
     if code == 128 + Signal::SIGINT as u8 && WAS_INTERRUPTED.load(Ordering::Relaxed) {
         // If this fails, the exit code says the same.
         let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
@@ -104,21 +104,25 @@ pub(crate) async fn run(
     let received_signals = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(stream_error)?;
     // The filter applies even if there are no values to mask.
     let masked = masked.or_else(|| filter.as_ref().map(|_| Masked::new([]).0));
-    let our_terminal = (masked.is_some() && filter.is_none()).then(terminal::open_controlling).flatten();
+    let our_terminal = (masked.is_some() && filter.is_none())
+        .then(terminal::open_controlling)
+        .flatten();
     // Each launcher becomes or starts the program that follows it.
     let mut launchers: Vec<OsString> = Vec::new();
     if let Some(isolation) = isolation {
         launchers.extend(isolation.launcher_args()?);
     }
     if our_terminal.is_some() {
-        launchers.extend([OURSELVES, leader::SUBCOMMAND].map(OsString::from));
+        launchers.extend([SELF_EXE, leader::SUBCOMMAND].map(OsString::from));
     }
     let mut args = launchers.iter().chain(command_line);
     let mut command = args.next().map(Command::new).ok_or_else(|| local("no command"))?;
     command.args(args);
     let mut streams = match (masked, our_terminal) {
         (None, _) => Streams::default(),
-        (Some(masked), Some(our_terminal)) => Streams::with_terminal(masked, our_terminal, &mut command).map_err(stream_error)?,
+        (Some(masked), Some(our_terminal)) => {
+            Streams::with_terminal(masked, our_terminal, &mut command).map_err(stream_error)?
+        }
         (Some(masked), None) => Streams::with_pipes(masked, filter, &mut command),
     };
     prepare(&mut command);
@@ -202,7 +206,12 @@ impl Streams {
         match (self.filter.take(), child.stdin.take(), child.stdout.take()) {
             (Some(filter), Some(input), Some(out)) => {
                 lines::forward_stdin(Arc::clone(&filter), input, id);
-                self.copy(out.into(), FilteredWriter::new(filter, io::stdout()), false, ended.try_clone()?);
+                self.copy(
+                    out.into(),
+                    FilteredWriter::new(filter, io::stdout()),
+                    false,
+                    ended.try_clone()?,
+                );
             }
             (_, _, Some(out)) => {
                 self.copy(

@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getegid, geteuid};
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
 
-use crate::child::OURSELVES;
+use crate::child::SELF_EXE;
 
 /// The internal subcommand that writes the id maps of a new namespace.
 pub(crate) const MAP_SUBCOMMAND: &str = "__map";
@@ -28,7 +28,7 @@ pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
     // Root needs all ids, because packages have files of many users. Only a process outside may map more than one id.
     let map = |name: &str| fs::read_to_string(name).map(|map| identity_map(&map));
     let (users, groups) = (map("/proc/self/uid_map")?, map("/proc/self/gid_map")?);
-    let mut helper = Command::new(OURSELVES);
+    let mut helper = Command::new(SELF_EXE);
     helper.args([MAP_SUBCOMMAND, &std::process::id().to_string(), &users, &groups]);
     let mut helper = helper.stdin(Stdio::piped()).spawn()?;
     unshare(flags)?;

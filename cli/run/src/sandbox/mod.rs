@@ -25,7 +25,7 @@ use nix::sched::CloneFlags;
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, local, usage};
 
-use crate::child::{OURSELVES, not_started};
+use crate::child::{SELF_EXE, not_started};
 
 pub(crate) use ids::{MAP_SUBCOMMAND, map};
 pub(crate) use network::{NetworkSockets, Ports, SocketFactory};
@@ -60,17 +60,14 @@ impl Isolation {
     /// Returns the arguments that start a command in this sandbox.
     pub(crate) fn launcher_args(&self) -> Result<[OsString; 3], Error> {
         let text = serde_json::to_string(self).map_err(|error| local(format!("the paths to hide: {error}")))?;
-        Ok([OURSELVES.into(), LAUNCH_SUBCOMMAND.into(), text.into()])
+        Ok([SELF_EXE.into(), LAUNCH_SUBCOMMAND.into(), text.into()])
     }
 
     /// Returns whether this system can isolate a command at all.
     pub(crate) fn is_possible() -> bool {
-        let result = Self::default().launcher_args().map(|[program, args @ ..]| {
-            Command::new(program)
-                .args(args)
-                .args([OURSELVES, "--version"])
-                .output()
-        });
+        let result = Self::default()
+            .launcher_args()
+            .map(|[program, args @ ..]| Command::new(program).args(args).args([SELF_EXE, "--version"]).output());
         matches!(result, Ok(Ok(output)) if output.status.success())
     }
 

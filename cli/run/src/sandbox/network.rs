@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{DONE, Error, local};
 
 use super::sockets;
-use crate::child::OURSELVES;
+use crate::child::SELF_EXE;
 
 /// The internal subcommand that creates sockets in the command's network.
 pub(crate) const SOCKETS_SUBCOMMAND: &str = "__sockets";
@@ -99,7 +99,7 @@ pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
     if ports.served.is_empty() {
         return Ok(());
     }
-    let helper = Command::new(OURSELVES)
+    let helper = Command::new(SELF_EXE)
         .args([SOCKETS_SUBCOMMAND, "start"])
         .stdin(OwnedFd::from(parent))
         .status()?;
@@ -115,7 +115,7 @@ pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
 pub(crate) fn make_sockets(args: &[OsString]) -> Result<u8, Error> {
     let socket_error = |error: io::Error| local(format!("sockets of the command's network: {error}"));
     if !args.is_empty() {
-        let mut helper = Command::new(OURSELVES);
+        let mut helper = Command::new(SELF_EXE);
         helper
             .arg(SOCKETS_SUBCOMMAND)
             .stdout(Stdio::null())

@@ -82,7 +82,12 @@ impl ApprovalReview<'_> {
     }
 
     /// Returns the locations of the other policies that permit the action without an approval.
-    fn permits_without_approval(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<String>, Error> {
+    fn permits_without_approval(
+        &self,
+        principal: &v1::Principal,
+        action: Action,
+        path: &str,
+    ) -> Result<Vec<String>, Error> {
         let mut permits = self.other_policies(principal, action, path)?;
         permits.retain(|policy| {
             policy.effect == Effect::Permit && self.policies.asking_for_approvals().all(|asking| asking != policy)

@@ -158,7 +158,8 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         next,
         payload,
     };
-    policy_change.write_and_submit(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
+    policy_change
+        .write_and_submit(async |payload| submit_or_save(&client, change(payload), &allow.saving, settings).await)
         .await
 }
 
@@ -333,7 +334,11 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
         let (claim, value) = claim
             .split_once('=')
             .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
-        let (member, claim, value) = (cedar_string(&format!("{claim}[{value}]"))?, cedar_string(claim)?, cedar_string(value)?);
+        let (member, claim, value) = (
+            cedar_string(&format!("{claim}[{value}]"))?,
+            cedar_string(claim)?,
+            cedar_string(value)?,
+        );
         conditions.push(format!(
             "(principal.hasTag({claim}) && principal.getTag({claim}) == {value} || principal.hasTag({member}))"
         ));

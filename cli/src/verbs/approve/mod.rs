@@ -103,13 +103,25 @@ async fn decide(
     settings: &Settings,
 ) -> Result<(), Error> {
     let is_approval = !args.withdraw && args.refuse.is_none();
-    let term = args.term.unwrap_or(if is_approval { DEFAULT_APPROVAL_DURATION } else { DEFAULT_REFUSAL_DURATION });
+    let term = args.term.unwrap_or(if is_approval {
+        DEFAULT_APPROVAL_DURATION
+    } else {
+        DEFAULT_REFUSAL_DURATION
+    });
     let attempts = match permissions.is_empty() && !args.withdraw {
         true => match requests::named(client, who).await {
             // A refusal can still override what others have approved.
             Err(error) if error.code == Code::NotFound && !is_approval => {
-                let approvals = client.holders(who).await?.into_iter().flat_map(|holder| holder.approvals);
-                permissions.extend(approvals.filter(|approval| !approval.refused).flat_map(|approval| approval.what));
+                let approvals = client
+                    .holders(who)
+                    .await?
+                    .into_iter()
+                    .flat_map(|holder| holder.approvals);
+                permissions.extend(
+                    approvals
+                        .filter(|approval| !approval.refused)
+                        .flat_map(|approval| approval.what),
+                );
                 if permissions.is_empty() {
                     return Err(error);
                 }
@@ -184,15 +196,17 @@ async fn decide(
     if args.withdraw {
         let remaining = self::holder(client, name).await?.approvals;
         let stays = |approval: &v1::Approval, permission: &v1::Approved| {
-            remaining.iter()
+            remaining
+                .iter()
                 .any(|now| now.approver == approval.approver && now.what.contains(permission))
         };
-        let withdrawn = Vec::from_iter(
-            holder
-                .approvals
+        let withdrawn = Vec::from_iter(holder.approvals.iter().flat_map(|approval| {
+            approval
+                .what
                 .iter()
-                .flat_map(|approval| approval.what.iter().filter(move |permission| !stays(approval, permission)).cloned()),
-        );
+                .filter(move |permission| !stays(approval, permission))
+                .cloned()
+        }));
         let summary = match withdrawn.is_empty() {
             true => "there was nothing of yours to withdraw".to_owned(),
             false => format!("withdrawn: {}", v1::Approved::in_words(&withdrawn)),
@@ -212,9 +226,17 @@ async fn decide(
         say(&printable(&format!(
             "{verdict}: {name} {may} {permissions} until {until} UTC, as far as policies ask for your approval"
         )));
-        let overlaps = |permission: &v1::Approved| decision.what.iter().any(|new| new.includes(permission) || permission.includes(new));
+        let overlaps = |permission: &v1::Approved| {
+            decision
+                .what
+                .iter()
+                .any(|new| new.includes(permission) || permission.includes(new))
+        };
         for refusal in holder.approvals.iter().filter(|approval| {
-            is_approval && approval.refused && approval.approver != own_id.bytes().as_slice() && approval.what.iter().any(overlaps)
+            is_approval
+                && approval.refused
+                && approval.approver != own_id.bytes().as_slice()
+                && approval.what.iter().any(overlaps)
         }) {
             say(&printable(&format!(
                 "warning: {} has refused it, and a refusal takes precedence: {}",

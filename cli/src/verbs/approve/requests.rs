@@ -25,7 +25,10 @@ async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attemp
     let mut requests = BTreeMap::<_, Vec<_>>::new();
     for attempt in while_waiting("asking who waits", client.attempts()).await? {
         requests
-            .entry((request_name(&attempt.holder, &attempt.action), attempt.holder_name.clone()))
+            .entry((
+                request_name(&attempt.holder, &attempt.action),
+                attempt.holder_name.clone(),
+            ))
             .or_default()
             .push(attempt);
     }
@@ -36,12 +39,17 @@ async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attemp
 
 /// Returns the time of the earliest attempt.
 fn since_ms(attempts: &[v1::Attempt]) -> u64 {
-    attempts.iter().map(|attempt| attempt.first_ms).min().unwrap_or_default()
+    attempts
+        .iter()
+        .map(|attempt| attempt.first_ms)
+        .min()
+        .unwrap_or_default()
 }
 
 /// Returns the attempts of the request or principal that `who` names.
 pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>, Error> {
-    let is_by_principal = |attempt: &v1::Attempt| attempt.holder_name == who || attempt.holder_name.rsplit('/').next() == Some(who);
+    let is_by_principal =
+        |attempt: &v1::Attempt| attempt.holder_name == who || attempt.holder_name.rsplit('/').next() == Some(who);
     let matching = pending_requests(client)
         .await?
         .into_iter()
@@ -146,10 +154,14 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
     say("showing requests as they arrive; press Ctrl-C to stop");
     loop {
         let sizes = BTreeMap::from_iter(
-            requests.iter()
+            requests
+                .iter()
                 .map(|(name, attempts)| (name.clone(), attempts.len().min(APPROVED_MAX))),
         );
-        for (name, attempts) in requests.iter().filter(|(name, _)| previous_sizes.get(name) < sizes.get(name)) {
+        for (name, attempts) in requests
+            .iter()
+            .filter(|(name, _)| previous_sizes.get(name) < sizes.get(name))
+        {
             let record = request_record(name, attempts, client.now_ms(), settings);
             let [utc, who, asks, from, purpose] =
                 ["utc", "who", "asks", "from", "purpose"].map(|field| record.text(field));
@@ -184,7 +196,8 @@ pub(super) async fn given(client: &Client, settings: &Settings) -> Result<(), Er
             .with("until", time(approval.until_ms))
             .with("reason", approval.reason.as_str())
     };
-    settings
-        .output
-        .list(&approvals.map(request_record).collect::<Vec<_>>(), "there are no active approvals")
+    settings.output.list(
+        &approvals.map(request_record).collect::<Vec<_>>(),
+        "there are no active approvals",
+    )
 }

@@ -184,7 +184,9 @@ fn check_new_file_name(path: &Path, operators: &Operators, next: &str) -> Result
         let can_continue = |keys: Keys| keys.missing().next().is_some() && outdated(&keys, operators).is_none();
         small && load(path).is_ok_and(can_continue)
     };
-    let Some(other) = files.find(is_pending) else { return Ok(()) };
+    let Some(other) = files.find(is_pending) else {
+        return Ok(());
+    };
     let (path, other) = (path.display(), other.display());
     let command = next.split(' ').take(3).collect::<Vec<_>>().join(" ");
     Err(usage(format!("{path} does not exist"))
@@ -206,8 +208,9 @@ fn has_yet_to_take_part(keys: &Keys, settings: &Settings) -> Result<bool, Error>
 fn load(path: &Path) -> Result<Keys, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     not_empty(path, &bytes)?;
-    let broken =
-        |reason: String| local(format!("{} is not a ceremony file: {reason}", path.display())).next("have it sent again, as a file");
+    let broken = |reason: String| {
+        local(format!("{} is not a ceremony file: {reason}", path.display())).next("have it sent again, as a file")
+    };
     if bytes.len() > UNSEAL_BYTES_MAX {
         return Err(broken("it is too large".to_owned()));
     }
@@ -397,7 +400,10 @@ fn report(unsealer: &Unsealer, nodes: &[NodeUnsealState], settings: &Settings) -
                     record
                         .with("state", if unsealing.open { "open" } else { "sealed" })
                         .with("opens_by", by.unwrap_or_else(|| "token".to_owned()))
-                        .with("given", closest_keys.filter(|_| !unsealing.open).map(|seen| seen.given.len()))
+                        .with(
+                            "given",
+                            closest_keys.filter(|_| !unsealing.open).map(|seen| seen.given.len()),
+                        )
                         .with(
                             "confirmed",
                             newest.map(|seen| format!("{} of {}", seen.confirmed.len(), seen.keys.holders.len())),

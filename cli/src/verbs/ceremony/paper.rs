@@ -86,7 +86,8 @@ fn unknown_share_error() -> Error {
 /// Returns the error for an identity or a paper backup that holds no share of `keys`.
 pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
     if paper {
-        return unknown_share_error().next("look for the paper of the newest keys; an operator who has the identity needs none");
+        return unknown_share_error()
+            .next("look for the paper of the newest keys; an operator who has the identity needs none");
     }
     if keys.holders.iter().any(|holder| holder.name == name) {
         return usage(format!("the nodes' unseal keys are of an earlier identity of {name}"))
@@ -165,9 +166,8 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
         phrase.push(' ');
     }
     if count != SHARE_WORDS {
-        return Err(
-            usage(format!("these are {count} words; a share has {SHARE_WORDS}")).next("type all of them, in their order")
-        );
+        return Err(usage(format!("these are {count} words; a share has {SHARE_WORDS}"))
+            .next("type all of them, in their order"));
     }
     let mnemonic = Mnemonic::parse_in_normalized(Language::English, phrase.trim_end());
     let mnemonic = mnemonic.map_err(|_| {

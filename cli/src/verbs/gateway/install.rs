@@ -66,7 +66,10 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
         ))
         .next(next));
     }
-    let (cluster, file) = (invitation.endpoint().clone(), join::default_identity_file(&invitation, settings));
+    let (cluster, file) = (
+        invitation.endpoint().clone(),
+        join::default_identity_file(&invitation, settings),
+    );
     Ok(
         match Identity::load(&file).is_ok_and(|own| own.principal() == invitation.principal()) {
             true => (cluster, GatewayIdentity::Joined(file)),
@@ -122,15 +125,13 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
     let contact = Contact::of(&gateway_identity, &place);
     let mut verb = vec!["gateway".to_owned()];
     verb.extend(
-        args
-            .place
+        args.place
             .address
             .iter()
             .flat_map(|_| ["--address".to_owned(), place.clone()]),
     );
     verb.extend(
-        args
-            .place
+        args.place
             .listen
             .iter()
             .flat_map(|listen| ["--listen".to_owned(), listen.to_string()]),

@@ -125,8 +125,9 @@ pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8
     })
     .await;
     Err(match error.code {
-        Code::Denied => error
-            .next("an operator gives a gateway its identity and its permissions: symbolon database add … --gateway NAME"),
+        Code::Denied => error.next(
+            "an operator gives a gateway its identity and its permissions: symbolon database add … --gateway NAME",
+        ),
         _ => error,
     })
 }

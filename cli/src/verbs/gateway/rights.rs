@@ -94,7 +94,12 @@ impl Signed {
         rights.iter_mut().for_each(change);
         let changed = rights.iter().filter(|gateway_rights| !before.contains(gateway_rights));
         let files: Vec<_> = changed
-            .map(|gateway_rights| (format!("gateway-{}.cedar", gateway_rights.name()), gateway_rights.policy()))
+            .map(|gateway_rights| {
+                (
+                    format!("gateway-{}.cedar", gateway_rights.name()),
+                    gateway_rights.policy(),
+                )
+            })
             .collect();
         let policy_change = (!files.is_empty())
             .then(|| PolicyChange::new(&self.policies, current, files))
@@ -161,7 +166,8 @@ impl Plan<'_> {
         if let Some(policy_change) = policy_change {
             record = record.with("policy", policy_change.paths());
             next.push(policy_change.next());
-            policy_change.write_and_submit(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
+            policy_change
+                .write_and_submit(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
                 .await?;
         }
         if let Some(invited) = invited {

@@ -19,9 +19,9 @@ use symbolon_gateway::roles::{Gateways, path_of};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-use super::{all, retell};
+use super::{all, publish_overdue};
 use crate::verbs::gateway::rights::{self, Signed};
-use crate::verbs::lease::{lent_accounts, drop_remaining_accounts};
+use crate::verbs::lease::{drop_remaining_accounts, lent_accounts};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Databases {
@@ -97,7 +97,9 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     };
     let assign = |rights: &mut Rights| {
         if add.gateway.as_deref() == Some(rights.name()) {
-            let here = rotating.iter().filter(|(_, rotation)| rotation.by.database() == Some(&add.name));
+            let here = rotating
+                .iter()
+                .filter(|(_, rotation)| rotation.by.database() == Some(&add.name));
             rights
                 .rotations
                 .extend(here.map(|(path, _)| (path.to_string(), add.name.clone())));
@@ -111,7 +113,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let password = password(source.as_ref(), &admin)?;
     let replicas = add.replica.iter().filter(|named| *named != NO_REPLICAS);
     let replicas = replicas
-        .map(|named| address.of_copy(named))
+        .map(|named| address.replica_at(named))
         .collect::<Result<Vec<_>, _>>();
     let replicas = replicas.map_err(told)?;
     let server = while_waiting("logging in", log_in(&address, &admin, &password)).await;
@@ -170,7 +172,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         let mut manager = log_in(&address, &record.user, &new).await?;
         // An account that was dropped and recreated needs a new membership.
         for account in lent.iter().flatten() {
-            if let Err(trouble) = manager.may_lend(account).await {
+            if let Err(trouble) = manager.check_leasable(account).await {
                 say(&format!("warning: {}", printable(&told(trouble).in_one_line())));
             }
         }
@@ -195,7 +197,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     settings.output.one(&result)?;
     if add.gateway.is_some() {
         write_gateways_record(&cluster, &add.name).await?;
-        retell(&cluster).await?;
+        publish_overdue(&cluster).await?;
         next.push(format!(
             "for accounts that end with their program: symbolon lease add {}/ROLE --like ACCOUNT",
             add.name
@@ -261,7 +263,9 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
             );
         }
     }
-    settings.output.list(&database_records, "no database yet: symbolon database add")?;
+    settings
+        .output
+        .list(&database_records, "no database yet: symbolon database add")?;
     Ok(DONE)
 }
 

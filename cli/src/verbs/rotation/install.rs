@@ -34,7 +34,7 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
     }
     let (systemctl, linger) = (
         systemd.command(),
-        if systemd.is_of_user {
+        if systemd.is_user_instance {
             " && loginctl enable-linger"
         } else {
             ""

@@ -18,7 +18,7 @@ use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::times::{brief, parse_duration, time};
 use symbolon_client::MetadataChange;
 use symbolon_gateway::metrics::of_rotations;
-use symbolon_gateway::overdue::{LATE_MS, Sees};
+use symbolon_gateway::overdue::{LATE_MS, RotationScope};
 use symbolon_gateway::records::{Cluster, failed};
 use symbolon_gateway::rights::Rights;
 use symbolon_gateway::rotations::{self, Times, ended};
@@ -189,7 +189,7 @@ async fn add_rotation(new: &Add, settings: &Settings) -> Result<u8, Error> {
         }
     };
     let added = added.map_err(failed)?;
-    retell(&cluster).await?;
+    publish_overdue(&cluster).await?;
     let (record, mut next) = plan
         .carry_out(&cluster.client, rotation_record(path.as_str(), &added, times))
         .await?;
@@ -243,7 +243,7 @@ fn rotation_record(path: &str, rotation: &Rotation, times: Times) -> Record {
         _ if rotation.paused => "paused".to_owned(),
         _ if times.is_stale(rotation) => "stale since the cluster was restored: symbolon rotation run".to_owned(),
         Some(reason) => reason.clone(),
-        None if rotation.is_under_way() => "under way".to_owned(),
+        None if rotation.is_in_progress() => "under way".to_owned(),
         None if rotation.due_ms() + LATE_MS < now_ms => "overdue: no gateway or timer runs it".to_owned(),
         None => "ok".to_owned(),
     };
@@ -265,8 +265,10 @@ fn print_outcome(news: Result<String, Error>) {
     news.map_or_else(|error| show(&error), |news| say(&news));
 }
 
-async fn retell(cluster: &Cluster) -> Result<(), Error> {
-    rotations::retell(&cluster.client, Sees::All, &print_outcome).await.map(drop)
+async fn publish_overdue(cluster: &Cluster) -> Result<(), Error> {
+    rotations::publish_overdue(&cluster.client, RotationScope::All, &print_outcome)
+        .await
+        .map(drop)
 }
 
 /// Returns all rotations, each with the path of its secret.
@@ -315,7 +317,7 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
         ));
     }
     let result = run(&cluster, &programs(settings), path.as_str(), request, &report_step).await;
-    retell(&cluster).await?;
+    publish_overdue(&cluster).await?;
     match result.map_err(failed)? {
         Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(until_ms, request.now_ms))),
         outcome => say(&ended(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
@@ -335,14 +337,19 @@ async fn record_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
 /// Runs all rotations that are due, and writes the metrics file if one is given.
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
     let client = connect_for_long(settings).await?;
-    let all = rotations::run_due(&client, &programs(settings), Sees::All, &print_outcome).await?;
+    let all = rotations::run_due(&client, &programs(settings), RotationScope::All, &print_outcome).await?;
     if let Some(file) = metrics {
         replace_file(file, of_rotations(&all, client.now_ms()).as_bytes(), Readers::All)?;
     }
-    Ok(match all.iter().any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some()) {
-        true => Exit::Failure as u8,
-        false => DONE,
-    })
+    Ok(
+        match all
+            .iter()
+            .any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some())
+        {
+            true => Exit::Failure as u8,
+            false => DONE,
+        },
+    )
 }
 
 /// Pauses or resumes a rotation.
@@ -351,7 +358,7 @@ async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Erro
     let cluster = Cluster::new(connect(settings).await?);
     let set = |rotation: &mut Rotation| rotation.paused = paused;
     change(&cluster, path.as_str(), set).await.map_err(failed)?;
-    retell(&cluster).await?;
+    publish_overdue(&cluster).await?;
     say(&format!("{path}: {}", if paused { "paused" } else { "goes on" }));
     Ok(DONE)
 }
@@ -381,7 +388,7 @@ async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
         .await?;
     let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
     cluster.client.destroy(&rotation_path(path.as_str()), &[]).await?;
-    retell(&cluster).await?;
+    publish_overdue(&cluster).await?;
     match old.by {
         By::Database { accounts, .. } => say(&format!(
             "{path} keeps its login; {} stay on the server",

@@ -96,7 +96,9 @@ pub(super) enum TemplateDetail {
 
 /// Generates a key from a template with all attributes, or else from a short one if the token rejects attributes. The
 /// caller checks the attributes of the key in either case.
-pub(super) fn generate_with_fallback<T>(generate: impl Fn(TemplateDetail) -> Result<T, TokenError>) -> Result<T, TokenError> {
+pub(super) fn generate_with_fallback<T>(
+    generate: impl Fn(TemplateDetail) -> Result<T, TokenError>,
+) -> Result<T, TokenError> {
     match generate(TemplateDetail::All) {
         Err(TokenError::Pkcs11(
             RvError::TemplateInconsistent
@@ -112,7 +114,8 @@ pub(super) fn generate_with_fallback<T>(generate: impl Fn(TemplateDetail) -> Res
 fn template(label: &KeyLabel, purpose: Purpose, flags: &[Flag], detail: TemplateDetail) -> Vec<Attribute> {
     let name = label.as_str().as_bytes().to_vec();
     let mut template = vec![Attribute::Label(name.clone()), Attribute::Id(name)];
-    let needed = |flag: &&Flag| detail == TemplateDetail::All || purpose.requires(**flag) || **flag == Flag::Extractable;
+    let needed =
+        |flag: &&Flag| detail == TemplateDetail::All || purpose.requires(**flag) || **flag == Flag::Extractable;
     let flags = flags.iter().filter(needed);
     template.extend(flags.map(|flag| attribute(*flag, purpose.requires(*flag))));
     if detail == TemplateDetail::All {

@@ -334,7 +334,9 @@ fn choose_wrapping(mechanisms: &[MechanismType]) -> Result<Purpose, RootError> {
         mechanisms.contains(&MechanismType::AES_KEY_WRAP),
         mechanisms.contains(&MechanismType::AES_ECB),
     );
-    let absent = needed.into_iter().filter(|(mechanism, _)| !mechanisms.contains(mechanism));
+    let absent = needed
+        .into_iter()
+        .filter(|(mechanism, _)| !mechanisms.contains(mechanism));
     let mut missing: Vec<&str> = absent.map(|(_, name)| name).collect();
     if !wraps && !encrypts {
         missing.push("CKM_AES_KEY_WRAP and CKM_AES_ECB");

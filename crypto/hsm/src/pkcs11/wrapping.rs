@@ -11,7 +11,7 @@ use cryptoki::{
 use symbolon_crypto::secret::Secret;
 use zeroize::{Zeroize, Zeroizing};
 
-use super::{CallError, block_wrapping, keys::temporary_template, check_wrapped_length};
+use super::{CallError, block_wrapping, check_wrapped_length, keys::temporary_template};
 use crate::{
     attributes::{Flag, Purpose},
     error::{Operation, RootError},

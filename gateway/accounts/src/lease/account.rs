@@ -24,7 +24,12 @@ impl Id {
     /// Generates an id from 50 random bits.
     #[must_use]
     pub fn random() -> Self {
-        let letter = |byte: u8| ID_ALPHABET.get(usize::from(byte) % ID_ALPHABET.len()).copied().map(char::from);
+        let letter = |byte: u8| {
+            ID_ALPHABET
+                .get(usize::from(byte) % ID_ALPHABET.len())
+                .copied()
+                .map(char::from)
+        };
         Self(
             rand::random::<[u8; ID_LENGTH]>()
                 .into_iter()

@@ -90,7 +90,7 @@ pub trait Leases {
     async fn has_admin_rights(&mut self, account: &str) -> Result<bool, AccountError>;
 
     /// Prepares for leases with the privileges of this account, or fails if that is impossible. Returns warnings.
-    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError>;
+    async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError>;
 
     /// Returns the server's time, and the account of one lease or of all leases.
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError>;
@@ -131,12 +131,12 @@ pub trait Leases {
 }
 
 /// A session of the managing account that creates, renews and revokes leases.
-pub struct Lender {
+pub struct LeaseSession {
     server: Box<dyn Server>,
     address: Address,
 }
 
-impl Lender {
+impl LeaseSession {
     /// Logs in to the database with this name, or to its replica.
     pub async fn log_in(name: &str, database: &Database, address: &Address) -> Result<Self, AccountError> {
         let mut server = manager(name, database, address).await?;
@@ -275,8 +275,17 @@ impl Lender {
 
     /// Terminates the sessions that locked accounts still have on a replica.
     pub async fn clear(&mut self, replica: &mut Self) -> Result<(), AccountError> {
-        for on_replica in replica.list().await?.iter().filter(|on_replica| on_replica.sessions > 0) {
-            if self.find(&on_replica.id).await?.is_none_or(|on_primary| on_primary.is_open) {
+        for on_replica in replica
+            .list()
+            .await?
+            .iter()
+            .filter(|on_replica| on_replica.sessions > 0)
+        {
+            if self
+                .find(&on_replica.id)
+                .await?
+                .is_none_or(|on_primary| on_primary.is_open)
+            {
                 continue;
             }
             self.server.take_over(on_replica).await?;
@@ -296,7 +305,7 @@ impl Lender {
     /// Tests a role: creates a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
     pub async fn try_out(&mut self, new: &New<'_>, address: &Address) -> Result<Vec<String>, AccountError> {
         self.reject_admin(new.like).await?;
-        let mut warnings = self.server.may_lend(new.like).await?;
+        let mut warnings = self.server.check_leasable(new.like).await?;
         let login_result = match self.make(new).await {
             Ok(Created { account, mut missing }) => match missing.pop() {
                 Some(privilege) => Err(privilege),

@@ -54,8 +54,10 @@ impl Setup for Mysql {
         let account = named(manager, "%");
         if self.hosts(manager).await?.is_empty() {
             let identified_clause = self.identified_clause(self.default_plugin(), password);
-            self.run(&format!("CREATE USER {account} {identified_clause} PASSWORD EXPIRE NEVER"))
-                .await?;
+            self.run(&format!(
+                "CREATE USER {account} {identified_clause} PASSWORD EXPIRE NEVER"
+            ))
+            .await?;
         } else if Self::log_in(&self.address, manager, password).await.is_err() {
             // Some servers refuse the password that an account has already.
             self.set_password(manager, password).await?;
@@ -67,7 +69,8 @@ impl Setup for Mysql {
             // This is needed to set a default role. On managed servers, nobody may grant it.
             self.run_if_allowed(&format!("GRANT UPDATE ON mysql.* TO {account}"))
                 .await?;
-            self.run_if_allowed(&leases::mark(manager, "%").to(&account, true)).await?;
+            self.run_if_allowed(&leases::mark(manager, "%").to(&account, true))
+                .await?;
         }
         // This is needed to terminate the sessions of leases. MariaDB has this privilege since 10.5.2.
         let kill_privilege = if self.is_mariadb {
@@ -75,7 +78,8 @@ impl Setup for Mysql {
         } else {
             "CONNECTION_ADMIN"
         };
-        self.run_if_allowed(&format!("GRANT {kill_privilege} ON *.* TO {account}")).await?;
+        self.run_if_allowed(&format!("GRANT {kill_privilege} ON *.* TO {account}"))
+            .await?;
         self.run(&mark(manager).to(&account, true)).await?;
         let is_user = match self.is_mariadb {
             true => "User <> 'mariadb.sys'",
@@ -249,7 +253,8 @@ impl Mysql {
         }
         // This takes two statements, between which this process can die. Versions before 8.0.21 skip the comment.
         let attribute = format!("/*!80021 ATTRIBUTE '{{\"symbolon\": \"{}\"}}' */", self.user);
-        self.run(&format!("CREATE USER {account} {identified_clause} {attribute}")).await?;
+        self.run(&format!("CREATE USER {account} {identified_clause} {attribute}"))
+            .await?;
         self.run(&grant).await
     }
 
@@ -286,7 +291,10 @@ impl Mysql {
         let (owner_hosts, twin_hosts) = (self.hosts(owner).await?, self.hosts(twin).await?);
         let Some((known, _)) = twin_hosts.first() else {
             let message = format!("{} lacks the account {twin}", self.address);
-            return Err(AccountError::new(message, "the same symbolon rotation add makes it again"));
+            return Err(AccountError::new(
+                message,
+                "the same symbolon rotation add makes it again",
+            ));
         };
         if owner_hosts.is_empty() {
             let message = format!("{} lacks the account {owner}", self.address);
@@ -352,7 +360,9 @@ impl Mysql {
                 };
                 match error.fault {
                     // One failing privilege must not keep the account from getting the others.
-                    ErrorCategory::ObjectDropped | ErrorCategory::PermissionDenied if grant.rights.len() > 1 => pending.extend(grant.split()),
+                    ErrorCategory::ObjectDropped | ErrorCategory::PermissionDenied if grant.rights.len() > 1 => {
+                        pending.extend(grant.split())
+                    }
                     ErrorCategory::ObjectDropped => {}
                     ErrorCategory::PermissionDenied if !grant.is_taken => {
                         missing.push(error.because(format!("{owner} has it: {statement}")));

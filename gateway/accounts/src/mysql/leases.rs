@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use super::accounts::PLUGINS;
 use super::grants::Grant;
 use super::{Mysql, cell, name, named, quoted};
-use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
+use crate::lease::{Account, Id, LeaseMetadata, Leases, New, no_account};
 use crate::password::Password;
 use crate::server::Server;
 use crate::{AccountError, ErrorCategory};
@@ -52,7 +52,7 @@ impl Leases for Mysql {
         Ok(grants.iter().any(|grant| grant.gives_any(&ADMIN_PRIVILEGES, "*.*")))
     }
 
-    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
+    async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
         if !self.is_mariadb && self.text("SELECT 0 /*!80021 + 1 */").await? != "1" {
             let message = format!("{} cannot keep the end of a lease", self.address);
             return Err(AccountError::new(message, "leases need MySQL 8.0.21 or later"));
@@ -138,7 +138,11 @@ impl Leases for Mysql {
                 .into_iter()
                 .find(|known| known == plugin)
                 .unwrap_or(self.default_plugin());
-            format!("{} {}", named(&user, host), self.identified_clause(plugin, new.password))
+            format!(
+                "{} {}",
+                named(&user, host),
+                self.identified_clause(plugin, new.password)
+            )
         });
         // The program knows its password already. No certificate has this issuer, so it cannot log in until `equip` has given the
         // account its real restrictions.
@@ -172,7 +176,7 @@ impl Leases for Mysql {
         let mut missing = self.copy_grants(new.like, &account.name).await?;
         match self.copy_default_roles(new.like, &account.name).await {
             // The default role may be among the missing privileges.
-            Err(error) if !missing.is_empty() && !error.is_of_absence() => missing.push(error),
+            Err(error) if !missing.is_empty() && !error.is_unreachable() => missing.push(error),
             result => result?,
         }
         Ok(missing)
@@ -220,7 +224,10 @@ impl Leases for Mysql {
         match self.kill_sessions(&account.name).await {
             // On managed servers, nobody may grant that privilege. So the account terminates its own sessions, with a
             // password that only we know.
-            Err(error) if error.fault == ErrorCategory::PermissionDenied && self.text("SELECT @@read_only + 0").await? == "0" => {
+            Err(error)
+                if error.fault == ErrorCategory::PermissionDenied
+                    && self.text("SELECT @@read_only + 0").await? == "0" =>
+            {
                 let (_, all) = self.with_hosts(account).await?;
                 let unlimited = "MAX_USER_CONNECTIONS 0 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0";
                 self.run(&format!("ALTER USER {all} REQUIRE NONE WITH {unlimited}"))

@@ -22,7 +22,7 @@ pub use show_grants::{UnknownSyntax, parse as parse_grant};
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, SERVER_TIMEOUT, timeout_error, lines, locked};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lines, locked, timeout_error};
 use crate::{AccountError, ErrorCategory};
 
 /// The server's error codes for a rejected login, and for statements that need more privileges.
@@ -60,7 +60,9 @@ impl Mysql {
             .username(user)
             .password(password.expose())
             .disable_statement_logging();
-        let opened = timeout(SERVER_TIMEOUT, options.connect()).await.map_err(|_| timeout_error(address))?;
+        let opened = timeout(SERVER_TIMEOUT, options.connect())
+            .await
+            .map_err(|_| timeout_error(address))?;
         let connection = opened.map_err(|error| match error_code(&error) {
             Some(code) if LOGIN_REJECTED_CODES.contains(&code) => AccountError::refused_login(address, user),
             Some(code) if ACCOUNT_LOCKED_CODES.contains(&code) => {
@@ -94,7 +96,9 @@ impl Mysql {
 
     async fn rows(&mut self, statement: &str) -> Result<Vec<MySqlRow>, AccountError> {
         let query = sqlx::raw_sql(AssertSqlSafe(statement)).fetch_all(&mut self.connection);
-        let result = timeout(SERVER_TIMEOUT, query).await.map_err(|_| timeout_error(&self.address))?;
+        let result = timeout(SERVER_TIMEOUT, query)
+            .await
+            .map_err(|_| timeout_error(&self.address))?;
         result.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
@@ -232,7 +236,14 @@ impl Server for Mysql {
         );
         match self.query_column(&ended).await {
             // On some managed servers nobody may see that.
-            Err(error) if matches!(error.fault, ErrorCategory::PermissionDenied | ErrorCategory::ObjectDropped) => Ok(false),
+            Err(error)
+                if matches!(
+                    error.fault,
+                    ErrorCategory::PermissionDenied | ErrorCategory::ObjectDropped
+                ) =>
+            {
+                Ok(false)
+            }
             found => Ok(!found?.is_empty()),
         }
     }
@@ -333,7 +344,11 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
             "SET GLOBAL strict_password_validation = OFF; only the hash is sent, because the server's logs show what it gets",
             ErrorCategory::Other,
         ),
-        code if OBJECT_DROPPED_CODES.contains(&code) => (format!("{address} lacks it"), "see the reason", ErrorCategory::ObjectDropped),
+        code if OBJECT_DROPPED_CODES.contains(&code) => (
+            format!("{address} lacks it"),
+            "see the reason",
+            ErrorCategory::ObjectDropped,
+        ),
         // The password is too weak, or was used before: an interrupted call may have set it already.
         1819 | 3638 => (
             format!("{address} refuses the new password"),

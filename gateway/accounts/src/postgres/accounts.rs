@@ -199,7 +199,10 @@ impl Postgres {
             desired_settings.insert(role, acts_as.clone());
         }
         let is_here = |of: &Option<String>| of.is_none() || *of == here;
-        if !desired_settings.keys().any(|(of, name)| name == "search_path" && is_here(of)) {
+        if !desired_settings
+            .keys()
+            .any(|(of, name)| name == "search_path" && is_here(of))
+        {
             desired_settings.insert((here, "search_path".to_owned()), self.search_path.clone());
         }
         for ((_, name), value) in &mut desired_settings {
@@ -218,7 +221,12 @@ impl Postgres {
         switches_role: bool,
     ) -> Result<String, AccountError> {
         let desired_settings = self.desired_settings(owner, switches_role).await?;
-        Ok(Vec::from_iter(desired_settings.iter().map(|(setting, value)| set_statement(account, setting, value))).join("; "))
+        Ok(Vec::from_iter(
+            desired_settings
+                .iter()
+                .map(|(setting, value)| set_statement(account, setting, value)),
+        )
+        .join("; "))
     }
 
     /// Gives `twin` the settings of `owner`.

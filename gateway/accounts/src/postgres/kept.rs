@@ -48,9 +48,7 @@ impl Postgres {
         };
         match self.run(&statement(&escape_literal(&hash))).await {
             // This happens on Neon, and on servers with a password check such as credcheck.
-            Err(error) if self.address.tls && wants_plain(&error) => {
-                self.run(&statement(&escape_literal(text))).await
-            }
+            Err(error) if self.address.tls && wants_plain(&error) => self.run(&statement(&escape_literal(text))).await,
             result => result,
         }
     }

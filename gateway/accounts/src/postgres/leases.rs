@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::Postgres;
 use crate::AccountError;
 use crate::address::Address;
-use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
+use crate::lease::{Account, Id, LeaseMetadata, Leases, New, no_account};
 
 #[async_trait]
 impl Leases for Postgres {
@@ -34,7 +34,7 @@ impl Leases for Postgres {
         Ok(!self.rows(&query).await?.is_empty())
     }
 
-    async fn may_lend(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
+    async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
         let query = format!(
             "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles WHERE rolname = {}",
             escape_literal(like)
@@ -109,7 +109,11 @@ impl Leases for Postgres {
         let switches_role = self.switches_role(new.like, new.options.set_role).await?;
         let settings = self.settings_like(new.like, &name, switches_role).await?;
         let default_privileges = self.default_privileges_like(new.like, &name).await?;
-        let (account, like, end) = (escape_identifier(&name), escape_identifier(new.like), timestamp_literal(end_s));
+        let (account, like, end) = (
+            escape_identifier(&name),
+            escape_identifier(new.like),
+            timestamp_literal(end_s),
+        );
         let marks = escape_literal(&marks.json());
         // Sent together, the statements are one transaction. They grant nothing on tables, whose ACLs have a size
         // limit.

@@ -75,9 +75,11 @@ impl Postgres {
         }
         let grantor = match self.needs_grantor().await? {
             true => {
-                match Self::log_in_hardened(&self.address, &format!("{GRANTOR_PREFIX}{}", self.user), &self.password).await {
+                match Self::log_in_hardened(&self.address, &format!("{GRANTOR_PREFIX}{}", self.user), &self.password)
+                    .await
+                {
                     Ok(session) => Some(session),
-                    Err(error) if error.is_of_absence() => return Err(error),
+                    Err(error) if error.is_unreachable() => return Err(error),
                     // An earlier build created no grantor, or the server does not let it in.
                     Err(_) => return Ok(false),
                 }

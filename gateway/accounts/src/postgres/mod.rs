@@ -23,7 +23,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, SERVER_TIMEOUT, timeout_error, lines, locked};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lines, locked, timeout_error};
 use crate::{AccountError, ErrorCategory};
 
 /// The oldest supported version. It is the first that closes idle sessions, on which [`Postgres::lock`] depends.
@@ -62,7 +62,9 @@ impl Postgres {
                 }
             }
         };
-        let opened = timeout(SERVER_TIMEOUT, connecting).await.map_err(|_| timeout_error(address))??;
+        let opened = timeout(SERVER_TIMEOUT, connecting)
+            .await
+            .map_err(|_| timeout_error(address))??;
         let opened = opened.map_err(|error| {
             // The server reports these errors only after it has checked the password.
             let password_accepted = error.as_db_error().is_some_and(|db_error| {
@@ -97,7 +99,11 @@ impl Postgres {
     /// Logs in like [`Self::log_in`], and pins the search path so that the session can safely run statements. The owner
     /// of a database chooses the settings of its sessions, and a lease may have the owner's privileges. With its own
     /// tables and functions first in the search path, it could act as this user.
-    pub(crate) async fn log_in_hardened(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
+    pub(crate) async fn log_in_hardened(
+        address: &Address,
+        user: &str,
+        password: &Password,
+    ) -> Result<Self, AccountError> {
         let mut session = Self::log_in(address, user, password).await?;
         let usual = session.rows("SHOW search_path").await?.pop();
         session.search_path = usual.map(|row| row.get(0)).unwrap_or_default();
@@ -122,7 +128,9 @@ impl Postgres {
         &self,
         future: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, AccountError> {
-        let result = timeout(SERVER_TIMEOUT, future).await.map_err(|_| timeout_error(&self.address))?;
+        let result = timeout(SERVER_TIMEOUT, future)
+            .await
+            .map_err(|_| timeout_error(&self.address))?;
         result.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
@@ -201,7 +209,9 @@ impl Server for Postgres {
             }
         }
         // A table is in use: the next run tries again.
-        self.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await.map(drop)
+        self.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign)
+            .await
+            .map(drop)
     }
 
     async fn ends_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {

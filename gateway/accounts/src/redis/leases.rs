@@ -9,7 +9,7 @@ use redis::cmd;
 
 use super::{Redis, password_rule};
 use crate::AccountError;
-use crate::lease::{Account, Id, Leases, LeaseMetadata, New, no_account};
+use crate::lease::{Account, Id, LeaseMetadata, Leases, New, no_account};
 
 /// The first digits of the marks for the expiry time, and for the time at which the account was locked.
 const EXPIRY_MARK: char = 'e';
@@ -39,7 +39,7 @@ impl Leases for Redis {
         Ok(false)
     }
 
-    async fn may_lend(&mut self, _: &str) -> Result<Vec<String>, AccountError> {
+    async fn check_leasable(&mut self, _: &str) -> Result<Vec<String>, AccountError> {
         Ok(Vec::new())
     }
 
@@ -99,7 +99,11 @@ impl Leases for Redis {
     async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<AccountError>, AccountError> {
         let end_s = account.marks.end.unwrap_or_default();
         let mut rules = vec![mark('!', EXPIRY_MARK, end_s), "reset".to_owned(), "on".to_owned()];
-        rules.extend([mark('#', EXPIRY_MARK, end_s), password_rule(new.password), self.holder(new)]);
+        rules.extend([
+            mark('#', EXPIRY_MARK, end_s),
+            password_rule(new.password),
+            self.holder(new),
+        ]);
         rules.extend(self.permissions_of(new.like).await?);
         self.apply_rules(account, &rules).await?;
         Ok(Vec::new())
@@ -131,7 +135,10 @@ impl Leases for Redis {
             for name in on_replica.keys().filter(|name| !on_primary.contains_key(*name)) {
                 let _: () = replica.ask(cmd("ACL").arg("DELUSER").arg(name)).await?;
             }
-            for (name, rules) in on_primary.iter().filter(|(name, rules)| on_replica.get(*name) != Some(rules)) {
+            for (name, rules) in on_primary
+                .iter()
+                .filter(|(name, rules)| on_replica.get(*name) != Some(rules))
+            {
                 if marked_times(rules, LOCKED_MARK).next().is_some() {
                     // This ends its sessions too.
                     let _: () = replica.ask(cmd("ACL").arg("DELUSER").arg(name)).await?;
@@ -150,7 +157,9 @@ impl Redis {
     /// Returns the rules of one lease's account, or of all such accounts.
     async fn lease_rules(&mut self, id: Option<&Id>) -> Result<BTreeMap<String, Vec<String>>, AccountError> {
         let mut all = self.accounts().await?;
-        all.retain(|name, _| Id::of_account(name, &self.user).is_some_and(|lease_id| id.is_none_or(|id| *id == lease_id)));
+        all.retain(|name, _| {
+            Id::of_account(name, &self.user).is_some_and(|lease_id| id.is_none_or(|id| *id == lease_id))
+        });
         Ok(all)
     }
 
@@ -162,7 +171,10 @@ impl Redis {
     async fn permissions_of(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
         let all = self.rules(like).await?.ok_or_else(|| no_account(&self.address, like))?;
         let mut rights = Vec::new();
-        for rule in all.into_iter().filter(|rule| super::is_permission_rule(rule) && !rule.is_empty()) {
+        for rule in all
+            .into_iter()
+            .filter(|rule| super::is_permission_rule(rule) && !rule.is_empty())
+        {
             // A selector ends with its commands.
             match rule.strip_suffix(')').filter(|_| rule.starts_with(['+', '-'])) {
                 Some(last) => rights.extend([last.to_owned(), format!("{DENY_ADMIN_COMMANDS})")]),

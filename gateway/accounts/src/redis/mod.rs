@@ -21,7 +21,7 @@ use crate::AccountError;
 use crate::address::Address;
 use crate::lease::is_lease;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, Server, Setup, SERVER_TIMEOUT, timeout_error, lines, locked, taken};
+use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, Setup, lines, locked, taken, timeout_error};
 
 /// The oldest supported major version. It is the first with selectors, which distinguish twins from other accounts.
 const OLDEST_VERSION: u32 = 7;
@@ -73,7 +73,9 @@ impl Redis {
                 .map_err(|error| to_account_error(address, user, &error))
         };
         Ok(Self {
-            connection: timeout(SERVER_TIMEOUT, connecting).await.map_err(|_| timeout_error(address))??,
+            connection: timeout(SERVER_TIMEOUT, connecting)
+                .await
+                .map_err(|_| timeout_error(address))??,
             address: address.clone(),
             user: user.to_owned(),
             password: Password::new(password.expose()),
@@ -181,7 +183,10 @@ impl Redis {
             let on_replica = replica.accounts().await?;
             let mut has_changed = false;
             for account in accounts {
-                if let (Some(rules), true) = (on_primary.get(*account), on_primary.get(*account) != on_replica.get(*account)) {
+                if let (Some(rules), true) = (
+                    on_primary.get(*account),
+                    on_primary.get(*account) != on_replica.get(*account),
+                ) {
                     replica.set(account, rules).await?;
                     // The replica may have been unreachable when the credentials leaked.
                     let mut kill = cmd("CLIENT");
@@ -261,9 +266,15 @@ impl Server for Redis {
         let mut accounts = self.accounts().await?;
         let (Some(owner_rules), Some(current_rules)) = (accounts.remove(owner), accounts.remove(twin)) else {
             let message = format!("{} lacks an account: {owner} or {twin}", self.address);
-            return Err(AccountError::new(message, "the same symbolon rotation add makes it again"));
+            return Err(AccountError::new(
+                message,
+                "the same symbolon rotation add makes it again",
+            ));
         };
-        let wanted = self.twin_rules(&owner_rules, current_rules.iter().filter(|rule| rule.starts_with('#')).cloned());
+        let wanted = self.twin_rules(
+            &owner_rules,
+            current_rules.iter().filter(|rule| rule.starts_with('#')).cloned(),
+        );
         if wanted != current_rules {
             self.set(twin, &wanted).await?;
             self.keep().await?;
@@ -291,7 +302,10 @@ impl Server for Redis {
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         let mut set = cmd("ACL");
-        set.arg("SETUSER").arg(account).arg("resetpass").arg(password_rule(password));
+        set.arg("SETUSER")
+            .arg(account)
+            .arg("resetpass")
+            .arg(password_rule(password));
         let _: () = self.ask(&set).await?;
         self.keep().await?;
         self.copy_to_replicas(&[account]).await
@@ -365,7 +379,9 @@ impl Setup for Redis {
         self.keep().await?;
         self.copy_to_replicas(&[name]).await?;
         let mut all = self.accounts().await?;
-        all.retain(|account, rules| account != name && !is_lease(account) && rules.iter().any(|rule| rule.starts_with('#')));
+        all.retain(|account, rules| {
+            account != name && !is_lease(account) && rules.iter().any(|rule| rule.starts_with('#'))
+        });
         Ok(all.into_keys().collect())
     }
 

@@ -23,7 +23,9 @@ pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFau
                 kind: 0,
             },
             // Only the beginning counts: a path follows it, which may contain anything.
-            rocksdb::ErrorKind::IOError if LOCKED_ERROR_PREFIXES.iter().any(|prefix| message.starts_with(prefix)) => StoreFault::Locked,
+            rocksdb::ErrorKind::IOError if LOCKED_ERROR_PREFIXES.iter().any(|prefix| message.starts_with(prefix)) => {
+                StoreFault::Locked
+            }
             _ => StoreFault::Io {
                 operation,
                 detail: message.into(),

@@ -146,7 +146,9 @@ impl Marks {
     }
 
     pub(crate) fn add_memory_usage(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
-        lock(&self.states).values().try_for_each(|mark| add_memory_usage(&mark.db, held))
+        lock(&self.states)
+            .values()
+            .try_for_each(|mark| add_memory_usage(&mark.db, held))
     }
 
     pub(crate) fn forget(&self, upto: u64, except: &[u64]) {

@@ -26,7 +26,10 @@ pub(super) struct Database {
 impl From<DB> for Database {
     fn from(db: DB) -> Self {
         *lock(&OPEN) += 1;
-        Self { db, _counted: OpenCountGuard }
+        Self {
+            db,
+            _counted: OpenCountGuard,
+        }
     }
 }
 

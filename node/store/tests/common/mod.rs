@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand_chacha::rand_core::SeedableRng;
 use symbolon_consensus::{
-    Call, Committed, Consensus, Fatal, Outcome, Payload, Progress, ProposeError, Proposed, RecordsMut, Settings,
+    AppliedProposal, Call, Committed, Consensus, Fatal, Outcome, Payload, Progress, ProposeError, RecordsMut, Settings,
     SnapshotGuard, SnapshotMeta, SnapshotRefused, StateMachine, StoreFault, Transport, TransportError, View,
 };
 use symbolon_crypto::provider::Portable;
@@ -319,7 +319,7 @@ pub(crate) async fn leader(members: &[&Consensus]) -> u64 {
 }
 
 /// Proposes to whichever member leads, and retries after a definite refusal; an unknown outcome is returned.
-pub(crate) async fn propose(members: &[&Consensus], payload: Payload) -> Result<Proposed, ProposeError> {
+pub(crate) async fn propose(members: &[&Consensus], payload: Payload) -> Result<AppliedProposal, ProposeError> {
     for _ in 0..6000 {
         for member in members {
             match member.propose(payload.clone()).await {
@@ -333,7 +333,7 @@ pub(crate) async fn propose(members: &[&Consensus], payload: Payload) -> Result<
 }
 
 /// Proposes a payload that may be logged twice, until its outcome is known: leaders change where the disk is slow.
-pub(crate) async fn certainly(members: &[&Consensus], payload: Payload) -> Proposed {
+pub(crate) async fn certainly(members: &[&Consensus], payload: Payload) -> AppliedProposal {
     for _ in 0..20 {
         match propose(members, payload.clone()).await {
             Err(ProposeError::Unknown) => {}
