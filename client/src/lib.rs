@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+mod audit_page;
 mod batch;
 mod client;
 mod clock;
@@ -63,6 +64,7 @@ pub mod voucher;
 mod watch;
 mod write;
 
+pub use audit_page::{AuditPage, AuditRange};
 pub use client::{Client, Options, later_rosters};
 pub use command::{build_command, sign_command};
 pub use endpoint::{BadEndpoint, Endpoint};
@@ -71,7 +73,6 @@ pub use hello::{BadBoot, BadHello, Boot};
 pub use identity::{Identity, IdentityError, Overwrite};
 pub use invitation::{BadInvitation, Invitation};
 pub use metadata::MetadataChange;
-pub use query::{AuditPage, AuditRange};
 #[cfg(feature = "evidence")]
 pub use read::KeyMaterial;
 pub use read::{Opened, Receipt};

@@ -13,11 +13,11 @@ pub use proof::{
 };
 pub use prove::{Wanted, prove};
 
+use crate::audit_page::{AuditPage, AuditRange};
 use crate::client::Client;
 use crate::error::{Culprit, Error, Misdeed, Who};
 use crate::hello::Boot;
 use crate::limits::{ANCHOR_ATTEMPTS, PROOF_PAUSE};
-use crate::query::{AuditPage, AuditRange};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;

@@ -1,0 +1,112 @@
+//! Fetches parts of one node's audit log. [`crate::audit`] verifies them.
+
+use crate::client::Client;
+use crate::error::{Error, Misdeed};
+use crate::hello::Boot;
+use crate::node::Failure;
+use crate::query::{ask, encode};
+use bytes::Bytes;
+use symbolon_crypto::Hash;
+use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use symbolon_wire::v1::request::Kind;
+use symbolon_wire::{Code, v1};
+
+/// A part of an audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditRange {
+    /// Leaves from this index on.
+    From {
+        /// The first index.
+        index: u64,
+        /// Maximum number of leaves, at most [`AUDIT_PAGE_MAX`].
+        limit: u32,
+    },
+    /// The last leaves.
+    Tail {
+        /// Maximum number of leaves, at most [`AUDIT_PAGE_MAX`].
+        limit: u32,
+    },
+}
+
+/// A part of a node's audit log, as the node sent it. Only the boot statements are verified; [`crate::audit`] verifies
+/// the rest.
+#[derive(Debug, Clone)]
+pub struct AuditPage {
+    /// The node that sent the page.
+    pub node: u16,
+    /// Index of the first leaf.
+    pub from: u64,
+    /// Encoded [`v1::AuditLeaf`]s.
+    pub leaves: Vec<Bytes>,
+    /// The latest checkpoint, a signed note.
+    pub checkpoint: Bytes,
+    /// The boots whose keys signed checkpoints, each signed by the node's identity key.
+    pub boots: Vec<Boot>,
+    /// The statements of those boots, as the node sent them.
+    pub statements: Vec<v1::BootKeys>,
+    /// Hashes that replace leaves whose archive the node does not have now.
+    pub archived: Vec<Hash>,
+}
+
+impl Client {
+    /// Returns the number of entries in one node's audit log. This request adds no entry.
+    ///
+    /// # Errors
+    /// The node's own errors.
+    pub async fn audit_size(&self, node: u16) -> Result<u64, Error> {
+        let status: v1::StatusReply = self.inner().ask_node(node, Kind::Status(v1::StatusRequest {})).await?;
+        Ok(status.audit_size)
+    }
+
+    /// Fetches a part of one node's audit log.
+    ///
+    /// # Errors
+    /// The node's own errors; [`Code::NotTheNode`] if a boot statement does not verify; [`Code::Usage`] for a node that
+    /// the roster does not have.
+    pub async fn audit(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
+        let inner = self.inner();
+        let unknown = || Error::new(Code::Usage, format!("the roster has no node {node}"));
+        let target = inner.node(node).ok_or_else(unknown)?;
+        let request = match range {
+            AuditRange::From { index, limit } => v1::AuditRequest {
+                from: index,
+                limit: limit.min(AUDIT_PAGE_MAX),
+                tail: false,
+            },
+            AuditRange::Tail { limit } => v1::AuditRequest {
+                from: 0,
+                limit: limit.min(AUDIT_PAGE_MAX),
+                tail: true,
+            },
+        };
+        let reply: v1::AuditReply = ask(target, encode(Kind::Audit(request)), inner.net.options.request_timeout)
+            .await
+            .map_err(Failure::into_error)?;
+        let archived = reply.archived.iter().map(|hash| Hash::try_from(hash.as_ref()));
+        let not_an_answer = |_| Error::at_fault(node, Misdeed::NotAnAnswer);
+        let archived: Vec<Hash> = archived.collect::<Result<_, _>>().map_err(not_an_answer)?;
+        let entries = reply.leaves.len() + archived.len();
+        let too_many = entries > usize::try_from(request.limit).unwrap_or(usize::MAX);
+        let mixed = !reply.leaves.is_empty() && !archived.is_empty();
+        let overflows = reply.from.checked_add(entries as u64).is_none();
+        if mixed || too_many || overflows || (!request.tail && reply.from != request.from) {
+            return Err(Error::at_fault(node, Misdeed::NotAnAnswer));
+        }
+        let boots = reply
+            .boots
+            .iter()
+            .map(|statement| Boot::verify_under(&inner.net.rosters, node, statement));
+        let boots = boots
+            .collect::<Result<_, _>>()
+            .map_err(|error| Error::at_fault(node, Misdeed::NotTheNode).because(error.to_string()))?;
+        Ok(AuditPage {
+            node,
+            from: reply.from,
+            leaves: reply.leaves,
+            checkpoint: reply.checkpoint,
+            boots,
+            statements: reply.boots,
+            archived,
+        })
+    }
+}
