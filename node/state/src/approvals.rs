@@ -3,7 +3,7 @@
 
 use crate::access::{Access, Subject};
 use crate::clock::Clock;
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::records::PrincipalRecord;
 use crate::view::{Fault, Records, View, load, store};
 use crate::{keys, levels, query};
@@ -275,33 +275,30 @@ pub(crate) fn apply(
     author: &Subject,
     command: &v1::ApproveAccess,
     now_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     let Ok(id) = PrincipalId::parse(&command.holder) else {
-        return Ok(Err(Refusal::new(Code::Malformed, "a principal id has 16 bytes")));
+        return Err(Refusal::new(Code::Malformed, "a principal id has 16 bytes").into());
     };
     // A suspended holder may be resumed before its approvals expire, so they can still be withdrawn.
     let is_live_or_withdrawal = command.until_ms == 0 || query::live_principal(records, id, now_ms)?.is_some();
     let holder = load::<PrincipalRecord>(records, &keys::principal(id))?;
     let Some(mut holder) = holder.filter(|holder| is_live_or_withdrawal && holder.name == command.holder_name) else {
-        return Ok(Err(Refusal::new(
-            Code::NotFound,
-            "no live principal has this id and name",
-        )
-        .next("symbolon agent list")));
+        return Err(Refusal::new(Code::NotFound, "no live principal has this id and name")
+            .next("symbolon agent list")
+            .into());
     };
     let level = query::feature_level(records)?;
     let mut grants = grants(&holder)?;
     grants.approvals.retain(|approval| approval.until_ms > now_ms);
-    let result = check_form(command).and_then(|()| match command.until_ms {
-        0 => withdraw(&mut grants, author, command),
-        _ => add_approval(&mut grants, policies, (author, &holder), command, now_ms, level),
-    });
-    if result.is_ok() {
-        grants.revision += 1;
-        holder.grants = grants.encode_to_vec().into();
-        store(records, keys::principal(id), &holder);
+    check_form(command)?;
+    match command.until_ms {
+        0 => withdraw(&mut grants, author, command)?,
+        _ => add_approval(&mut grants, policies, (author, &holder), command, now_ms, level)?,
     }
-    Ok(result)
+    grants.revision += 1;
+    holder.grants = grants.encode_to_vec().into();
+    store(records, keys::principal(id), &holder);
+    Ok(())
 }
 
 fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {

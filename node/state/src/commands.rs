@@ -102,6 +102,27 @@ fn truncate_text(mut text: String, bytes_max: usize) -> String {
     text
 }
 
+/// The reason why an entry was not applied.
+#[derive(Debug)]
+pub(crate) enum ApplyError {
+    /// A check failed. The refusal becomes the entry's outcome, and the node continues.
+    Refused(Refusal),
+    /// A fatal error, which must never become an outcome.
+    Fault(Fault),
+}
+
+impl From<Refusal> for ApplyError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Fault> for ApplyError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
 /// The result of a successful command.
 #[derive(Debug, Default)]
 pub(crate) struct Success {
@@ -197,9 +218,10 @@ impl Rules<'_> {
         if let Some(done) = done.as_ref().filter(|done| done.body_hash == body_hash.as_slice()) {
             return repeated_outcome(done, &body_hash).map(Err);
         }
-        let author = match self.verify_signatures(view, now_ms, &command)? {
+        let author = match self.verify_signatures(view, now_ms, &command) {
             Ok(author) => author,
-            Err(refusal) => return Ok(Err(refusal.outcome())),
+            Err(ApplyError::Refused(refusal)) => return Ok(Err(refusal.outcome())),
+            Err(ApplyError::Fault(fault)) => return Err(fault),
         };
         if let Some(done) = done {
             return repeated_outcome(&done, &body_hash).map(Err);
@@ -253,7 +275,7 @@ impl Machine {
             Ok(authenticated) => authenticated,
             Err(outcome) => return Ok((outcome, Vec::new())),
         };
-        let (outcome, mut effects) = match self.dispatch(records, position, &command, &author, &body_hash)? {
+        let (outcome, mut effects) = match self.dispatch(records, position, &command, &author, &body_hash) {
             Ok(success) => {
                 let outcome = v1::Outcome {
                     version: success.version,
@@ -262,7 +284,8 @@ impl Machine {
                 };
                 (outcome, success.effects)
             }
-            Err(refusal) => (refusal.outcome(), Vec::new()),
+            Err(ApplyError::Refused(refusal)) => (refusal.outcome(), Vec::new()),
+            Err(ApplyError::Fault(fault)) => return Err(fault),
         };
         effects.extend(secrets::audit_entry(
             self,
@@ -291,70 +314,66 @@ impl Machine {
         command: &ParsedCommand,
         author: &Subject,
         body_hash: &Hash,
-    ) -> Result<Result<Success, Refusal>, Fault> {
-        Ok(match &command.payload {
-            Payload::Put(put) => secrets::put(self, records, position, command, author, put)?,
+    ) -> Result<Success, ApplyError> {
+        match &command.payload {
+            Payload::Put(put) => secrets::put(self, records, position, command, author, put),
             Payload::Delete(selection) => {
-                versions::change(self, records, position, author, VersionChange::Delete, selection)?
+                versions::change(self, records, position, author, VersionChange::Delete, selection)
             }
             Payload::Undelete(selection) => {
-                versions::change(self, records, position, author, VersionChange::Undelete, selection)?
+                versions::change(self, records, position, author, VersionChange::Undelete, selection)
             }
             Payload::Destroy(selection) => {
-                versions::change(self, records, position, author, VersionChange::Destroy, selection)?
+                versions::change(self, records, position, author, VersionChange::Destroy, selection)
             }
-            Payload::Metadata(change) => metadata::set(self, records, position, author, change)?,
+            Payload::Metadata(change) => metadata::set(self, records, position, author, change),
             Payload::Session(open) => {
-                let opened = crate::sealing_sessions::open_session(&self.roster, records, position, author, open)?;
-                opened.map(|_| Success::default())
+                crate::sealing_sessions::open_session(&self.roster, records, position, author, open)
+                    .map(|_| Success::default())
             }
-            Payload::Policies(set) => match policies::set(records, &self.policies, set, body_hash, self.level)? {
-                Ok((version, policies)) => {
-                    self.policies = policies;
-                    self.policy_version = version;
-                    Ok(Success {
-                        version,
-                        effects: vec![Effect::Policies],
-                        ..Success::default()
-                    })
-                }
-                Err(refusal) => Err(refusal),
-            },
+            Payload::Policies(set) => {
+                let (version, policies) = policies::set(records, &self.policies, set, body_hash, self.level)?;
+                self.policies = policies;
+                self.policy_version = version;
+                Ok(Success {
+                    version,
+                    effects: vec![Effect::Policies],
+                    ..Success::default()
+                })
+            }
             // The waiting nodes got this command directly and have acted on it; the log only records it.
             Payload::GoOn(_) => Ok(Success {
                 effects: vec![Effect::WentOn],
                 ..Success::default()
             }),
-            Payload::LoseNode(lose) => lost::lose(self, records, position.index, lose)?,
-            Payload::SetOperators(set) => match operators::set(records, &self.roster, &self.operators, command, set)? {
-                Ok(next) => {
-                    self.operators = Arc::new(next);
-                    Ok(Success {
-                        effects: vec![Effect::Operators, Effect::Principals],
-                        ..Success::default()
-                    })
-                }
-                Err(refusal) => Err(refusal),
-            },
+            Payload::LoseNode(lose) => lost::lose(self, records, position.index, lose),
+            Payload::SetOperators(set) => {
+                let next = operators::set(records, &self.roster, &self.operators, command, set)?;
+                self.operators = Arc::new(next);
+                Ok(Success {
+                    effects: vec![Effect::Operators, Effect::Principals],
+                    ..Success::default()
+                })
+            }
             Payload::Register(register) => {
-                identity::register(records, self.rules(), register, position.now_ms)?.map(|()| principals_changed())
+                identity::register(records, self.rules(), register, position.now_ms).map(|()| principals_changed())
             }
             Payload::Invite(invite) => {
-                identity::invite(records, self.rules(), invite, position.now_ms)?.map(|()| principals_changed())
+                identity::invite(records, self.rules(), invite, position.now_ms).map(|()| principals_changed())
             }
-            Payload::Join(join) => identity::join(records, author, join)?.map(|()| principals_changed()),
-            Payload::Remove(remove) => identity::remove(records, remove)?.map(|()| principals_changed()),
-            Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level)?.map(|()| principals_changed()),
-            Payload::Suspend(suspend) => identity::suspend(records, suspend)?.map(|()| principals_changed()),
+            Payload::Join(join) => identity::join(records, author, join).map(|()| principals_changed()),
+            Payload::Remove(remove) => identity::remove(records, remove).map(|()| principals_changed()),
+            Payload::Rekey(rekey) => identity::rekey(records, rekey, self.level).map(|()| principals_changed()),
+            Payload::Suspend(suspend) => identity::suspend(records, suspend).map(|()| principals_changed()),
             Payload::Change(change) => {
-                identity::change(records, change, position.now_ms)?.map(|()| principals_changed())
+                identity::change(records, change, position.now_ms).map(|()| principals_changed())
             }
-            Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms)?.map(|()| principals_changed()),
-            Payload::Approve(approval) => approvals::apply(records, &self.policies, author, approval, position.now_ms)?
+            Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms).map(|()| principals_changed()),
+            Payload::Approve(approval) => approvals::apply(records, &self.policies, author, approval, position.now_ms)
                 .map(|()| approval_settled(approval)),
-            Payload::SetIssuer(set) => issuers::set(records, set)?.map(issuers_changed),
-            Payload::RemoveIssuer(remove) => issuers::remove(records, remove)?.map(issuers_changed),
-        })
+            Payload::SetIssuer(set) => issuers::set(records, set).map(issuers_changed),
+            Payload::RemoveIssuer(remove) => issuers::remove(records, remove).map(issuers_changed),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Registration, change and removal of principals. Operators must register a principal before it can act.
 
-use crate::commands::{Refusal, Rules};
+use crate::commands::{ApplyError, Refusal, Rules};
 use crate::keys;
 use crate::levels;
 use crate::query::{self, registrable};
@@ -49,14 +49,14 @@ pub(crate) fn replace_operators(
     roster: &Roster,
     before: &[Operator],
     after: &[Operator],
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     for operator in after {
         let counterpart = before.iter().find(|other| other.id == operator.id);
         if counterpart.is_some_and(|other| other.name != operator.name) {
             let message = format!("{} has another name", operator.name);
-            return Ok(Err(
-                Refusal::new(Code::Conflict, message).next("an operator who stays keeps the name")
-            ));
+            return Err(Refusal::new(Code::Conflict, message)
+                .next("an operator who stays keeps the name")
+                .into());
         }
         let id_taken = records.get(&keys::principal(operator.id))?.is_some();
         let tenant = roster.first_tenant;
@@ -65,9 +65,9 @@ pub(crate) fn replace_operators(
             .is_some();
         if counterpart.is_none() && (id_taken || name_taken) {
             let message = format!("{} is, or was, registered", operator.name);
-            return Ok(Err(
-                Refusal::new(Code::Exists, message).next("choose another name: symbolon operator new")
-            ));
+            return Err(Refusal::new(Code::Exists, message)
+                .next("choose another name: symbolon operator new")
+                .into());
         }
     }
     // Check all operators before anything is written.
@@ -79,9 +79,9 @@ pub(crate) fn replace_operators(
             .is_some();
         if key_taken && !own_keys.contains(&key(operator)) {
             let message = format!("the key of {} is, or was, registered", operator.name);
-            return Ok(Err(
-                Refusal::new(Code::Exists, message).next("symbolon operator new makes another")
-            ));
+            return Err(Refusal::new(Code::Exists, message)
+                .next("symbolon operator new makes another")
+                .into());
         }
     }
     for operator in after {
@@ -107,7 +107,7 @@ pub(crate) fn replace_operators(
             retire_keys(records, operator.id, &[key(operator)])?;
         }
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 fn index_name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &str, id: PrincipalId) {
@@ -125,13 +125,13 @@ pub(crate) fn invite(
     rules: Rules<'_>,
     command: &v1::InvitePrincipal,
     now_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     let Some(register) = command.register.as_ref().filter(|register| register.keys.len() == 1) else {
-        return Ok(Err(Refusal::new(Code::Malformed, "an invitation has one key")));
+        return Err(Refusal::new(Code::Malformed, "an invitation has one key").into());
     };
     if command.until_ms <= now_ms || command.until_ms > register.expires_ms {
         let message = "an invitation ends in the future, and not after the registration";
-        return Ok(Err(Refusal::new(Code::Malformed, message)));
+        return Err(Refusal::new(Code::Malformed, message).into());
     }
     insert_principal(records, rules, register, now_ms, command.until_ms)
 }
@@ -141,14 +141,12 @@ pub(crate) fn join(
     records: &mut (impl Records + ?Sized),
     author: &crate::Subject,
     command: &v1::JoinPrincipal,
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     let mut record = author.record.clone();
-    if let Err(refusal) = replace_keys(records, author.id, &mut record, std::slice::from_ref(&command.key))? {
-        return Ok(Err(refusal));
-    }
+    replace_keys(records, author.id, &mut record, std::slice::from_ref(&command.key))?;
     record.revision += 1;
     store(records, keys::principal(author.id), &record);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Registers a principal.
@@ -157,7 +155,7 @@ pub(crate) fn register(
     rules: Rules<'_>,
     command: &v1::RegisterPrincipal,
     now_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     insert_principal(records, rules, command, now_ms, 0)
 }
 
@@ -167,27 +165,15 @@ fn insert_principal(
     command: &v1::RegisterPrincipal,
     now_ms: u64,
     invited_until_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
-    let checked = check_form(rules, command, now_ms);
-    let (id, tenant) = match checked {
-        Ok(checked) => checked,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+) -> Result<(), ApplyError> {
+    let (id, tenant) = check_form(rules, command, now_ms)?;
     if records.get(&keys::principal(id))?.is_some() {
-        return Ok(Err(Refusal::new(
-            Code::Exists,
-            "this principal id exists or has existed",
-        )));
+        return Err(Refusal::new(Code::Exists, "this principal id exists or has existed").into());
     }
     if is_name_taken(records, tenant, &command.name, rules.level)? {
-        return Ok(Err(Refusal::new(
-            Code::Exists,
-            format!("{} is registered already", command.name),
-        )));
+        return Err(Refusal::new(Code::Exists, format!("{} is registered already", command.name)).into());
     }
-    if let Err(refusal) = add_keys(records, id, &command.keys, &[])? {
-        return Ok(Err(refusal));
-    }
+    add_keys(records, id, &command.keys, &[])?;
     let record = PrincipalRecord {
         id: command.id.clone(),
         tenant: command.tenant.clone(),
@@ -203,7 +189,7 @@ fn insert_principal(
     };
     store(records, keys::principal(id), &record);
     index_name(records, tenant, &command.name, id);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Returns whether a principal has this name. Below level [`levels::PRINCIPALS`], names of removed principals count
@@ -297,30 +283,29 @@ fn add_keys(
     id: PrincipalId,
     spkis: &[Bytes],
     own_keys: &[Bytes],
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     if spkis.is_empty() || spkis.len() > KEYS_PER_PRINCIPAL_MAX {
-        return Ok(Err(Refusal::new(
+        return Err(Refusal::new(
             Code::Malformed,
             format!("a principal has 1 to {KEYS_PER_PRINCIPAL_MAX} keys"),
-        )));
+        )
+        .into());
     }
     let mut new_record_keys = Vec::new();
     for spki in spkis {
         let Ok(key) = VerifyingKey::parse(spki) else {
-            return Ok(Err(Refusal::new(
-                Code::Malformed,
-                "a key is not a P-256 SubjectPublicKeyInfo",
-            )));
+            return Err(Refusal::new(Code::Malformed, "a key is not a P-256 SubjectPublicKeyInfo").into());
         };
         let record_key = keys::registered_key(&key.fingerprint());
         if own_keys.contains(spki) {
             continue;
         }
         if new_record_keys.contains(&record_key) || records.get(&record_key)?.is_some() {
-            return Ok(Err(Refusal::new(
+            return Err(Refusal::new(
                 Code::Exists,
                 "a key is, or was, registered; each belongs to one principal for ever",
-            )));
+            )
+            .into());
         }
         new_record_keys.push(record_key);
     }
@@ -334,7 +319,7 @@ fn add_keys(
             },
         );
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 fn retire_keys(records: &mut (impl Records + ?Sized), id: PrincipalId, spkis: &[Bytes]) -> Result<(), Fault> {
@@ -354,32 +339,26 @@ fn retire_keys(records: &mut (impl Records + ?Sized), id: PrincipalId, spkis: &[
 pub(crate) fn load_registered(
     view: &(impl View + ?Sized),
     id: &[u8],
-) -> Result<Result<(PrincipalId, PrincipalRecord), Refusal>, Fault> {
+) -> Result<(PrincipalId, PrincipalRecord), ApplyError> {
     let Ok(id) = PrincipalId::parse(id) else {
-        return Ok(Err(Refusal::new(Code::Malformed, "a principal id has 16 bytes")));
+        return Err(Refusal::new(Code::Malformed, "a principal id has 16 bytes").into());
     };
     match load::<PrincipalRecord>(view, &keys::principal(id))? {
-        Some(record) if record.removed => Ok(Err(Refusal::new(Code::NotFound, "this principal was removed"))),
-        Some(record) if PrincipalKind::from_number(record.kind).is_some_and(registrable) => Ok(Ok((id, record))),
-        Some(_) => Ok(Err(Refusal::new(Code::Denied, "this principal stands in the roster"))),
-        None => Ok(Err(Refusal::new(Code::NotFound, "no such principal"))),
+        Some(record) if record.removed => Err(Refusal::new(Code::NotFound, "this principal was removed").into()),
+        Some(record) if PrincipalKind::from_number(record.kind).is_some_and(registrable) => Ok((id, record)),
+        Some(_) => Err(Refusal::new(Code::Denied, "this principal stands in the roster").into()),
+        None => Err(Refusal::new(Code::NotFound, "no such principal").into()),
     }
 }
 
 /// Removes a principal. Its id and its keys can never be registered again. Below level [`levels::PRINCIPALS`], neither
 /// can its name.
-pub(crate) fn remove(
-    records: &mut (impl Records + ?Sized),
-    command: &v1::RemovePrincipal,
-) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match load_registered(records, &command.id)? {
-        Ok(principal) => principal,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+pub(crate) fn remove(records: &mut (impl Records + ?Sized), command: &v1::RemovePrincipal) -> Result<(), ApplyError> {
+    let (id, mut record) = load_registered(records, &command.id)?;
     retire_keys(records, id, &record.keys)?;
     record.removed = true;
     store(records, keys::principal(id), &record);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Replaces a principal's keys, and retires the keys that it no longer has.
@@ -387,19 +366,14 @@ pub(crate) fn rekey(
     records: &mut (impl Records + ?Sized),
     command: &v1::RekeyPrincipal,
     level: u32,
-) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match load_registered(records, &command.id)? {
-        Ok(principal) => principal,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    if let Err(refusal) = replace_keys(records, id, &mut record, &command.keys)? {
-        return Ok(Err(refusal));
-    }
+) -> Result<(), ApplyError> {
+    let (id, mut record) = load_registered(records, &command.id)?;
+    replace_keys(records, id, &mut record, &command.keys)?;
     if level >= levels::PRINCIPALS {
         record.revision += 1;
     }
     store(records, keys::principal(id), &record);
-    Ok(Ok(()))
+    Ok(())
 }
 
 fn replace_keys(
@@ -407,35 +381,27 @@ fn replace_keys(
     id: PrincipalId,
     record: &mut PrincipalRecord,
     new_keys: &[Bytes],
-) -> Result<Result<(), Refusal>, Fault> {
-    if let Err(refusal) = add_keys(records, id, new_keys, &record.keys)? {
-        return Ok(Err(refusal));
-    }
+) -> Result<(), ApplyError> {
+    add_keys(records, id, new_keys, &record.keys)?;
     let removed_keys = record.keys.iter().filter(|key| !new_keys.contains(key));
     retire_keys(records, id, &removed_keys.cloned().collect::<Vec<_>>())?;
     record.keys = new_keys.to_vec();
     // The invitation is no longer needed once operators or the machine itself have chosen the keys.
     record.invited_until_ms = 0;
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Suspends a principal: all its requests are denied until a change resumes it.
-pub(crate) fn suspend(
-    records: &mut (impl Records + ?Sized),
-    command: &v1::SuspendPrincipal,
-) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match load_registered(records, &command.id)? {
-        Ok(principal) => principal,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+pub(crate) fn suspend(records: &mut (impl Records + ?Sized), command: &v1::SuspendPrincipal) -> Result<(), ApplyError> {
+    let (id, mut record) = load_registered(records, &command.id)?;
     // Leave the revision unchanged, so that a change that is still collecting signatures remains valid.
     if record.suspended {
-        return Ok(Ok(()));
+        return Ok(());
     }
     record.suspended = true;
     record.revision += 1;
     store(records, keys::principal(id), &record);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Changes a principal's registration.
@@ -443,21 +409,16 @@ pub(crate) fn change(
     records: &mut (impl Records + ?Sized),
     command: &v1::ChangePrincipal,
     now_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match load_registered(records, &command.id)? {
-        Ok(principal) => principal,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+) -> Result<(), ApplyError> {
+    let (id, mut record) = load_registered(records, &command.id)?;
     // In commands, the registration itself is revision 1; the record counts changes from 0.
     if command.previous != record.revision + 1 {
         let message = format!("{} was changed in the meantime", record.name);
-        return Ok(Err(
-            Refusal::new(Code::Conflict, message).next("symbolon agent list; then run the command again")
-        ));
+        return Err(Refusal::new(Code::Conflict, message)
+            .next("symbolon agent list; then run the command again")
+            .into());
     }
-    if let Err(refusal) = apply_attribute_changes(&mut record, command, now_ms) {
-        return Ok(Err(refusal));
-    }
+    apply_attribute_changes(&mut record, command, now_ms)?;
     if command.resume {
         let grants = v1::Grants {
             suspensions: Vec::new(),
@@ -465,14 +426,12 @@ pub(crate) fn change(
         };
         record.grants = prost::Message::encode_to_vec(&grants).into();
     }
-    if !command.keys.is_empty()
-        && let Err(refusal) = replace_keys(records, id, &mut record, &command.keys)?
-    {
-        return Ok(Err(refusal));
+    if !command.keys.is_empty() {
+        replace_keys(records, id, &mut record, &command.keys)?;
     }
     record.revision += 1;
     store(records, keys::principal(id), &record);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Applies everything in a change except the keys.

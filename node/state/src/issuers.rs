@@ -2,7 +2,7 @@
 //! reports the keys that the issuer publishes, and a key is trusted while t nodes report it. A single node therefore
 //! cannot invent a key, and nodes that fetch at different moments of a rotation still agree on each key.
 
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::keys;
 use crate::levels;
 use crate::machine::{Effect, Machine};
@@ -103,14 +103,8 @@ pub fn issuer(view: &(impl View + ?Sized), id: &[u8]) -> Result<Option<Issuer>, 
 }
 
 /// Adds or updates an issuer, and returns its new revision.
-pub(crate) fn set(
-    records: &mut (impl Records + ?Sized),
-    command: &v1::SetIssuer,
-) -> Result<Result<u64, Refusal>, Fault> {
-    let id = match check_form(command) {
-        Ok(id) => id,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+pub(crate) fn set(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer) -> Result<u64, ApplyError> {
+    let id = check_form(command)?;
     let others = all(records)?;
     let name = &command.name;
     let mut same_name = others.iter().filter(|other| other.set.name == *name);
@@ -119,33 +113,37 @@ pub(crate) fn set(
         same_name.find(|other| other.set.url != command.url || !other.removed && other.set.id != command.id)
     {
         let message = format!("'{name}' stands for {}", other.set.url);
-        return Ok(Err(
-            Refusal::new(Code::Exists, message).next("choose another name; a name never passes to another platform")
-        ));
+        return Err(Refusal::new(Code::Exists, message)
+            .next("choose another name; a name never passes to another platform")
+            .into());
     }
     let same_url = |other: &&Issuer| !other.removed && other.set.url == command.url && other.set.id != command.id;
     if let Some(other) = others.iter().find(same_url) {
         let message = format!("{} is set already, as '{}'", command.url, other.set.name);
         let next = "choose its name to change it; a second Kubernetes cluster needs its own --service-account-issuer";
-        return Ok(Err(Refusal::new(Code::Exists, message).next(next)));
+        return Err(Refusal::new(Code::Exists, message).next(next).into());
     }
     let existing = others.iter().find(|other| other.set.id == command.id);
     if let Some(existing) = existing.filter(|existing| existing.set.name != *name || existing.set.url != command.url) {
         let message = format!("this id is that of '{}', {}", existing.set.name, existing.set.url);
-        return Ok(Err(
-            Refusal::new(Code::Exists, message).next("a platform keeps its name and URL; add another")
-        ));
+        return Err(Refusal::new(Code::Exists, message)
+            .next("a platform keeps its name and URL; add another")
+            .into());
     }
     let revision = existing.map_or(0, |existing| existing.revision);
     if command.previous != revision {
         let message = format!("'{name}' was changed in the meantime");
-        return Ok(Err(Refusal::new(Code::Conflict, message).next("symbolon issuer list")));
+        return Err(Refusal::new(Code::Conflict, message)
+            .next("symbolon issuer list")
+            .into());
     }
     if others.iter().filter(|other| !other.removed).count() >= ISSUERS_MAX
         && existing.is_none_or(|issuer| issuer.removed)
     {
         let message = format!("{ISSUERS_MAX} platforms are set already");
-        return Ok(Err(Refusal::new(Code::TooLarge, message).next("symbolon issuer remove")));
+        return Err(Refusal::new(Code::TooLarge, message)
+            .next("symbolon issuer remove")
+            .into());
     }
     let record = IssuerRecord {
         set: command.encode_to_vec().into(),
@@ -157,20 +155,17 @@ pub(crate) fn set(
         },
     };
     store(records, keys::issuer(&id), &record);
-    Ok(Ok(revision + 1))
+    Ok(revision + 1)
 }
 
 /// Removes an issuer, and returns its new revision. Its tokens are no longer accepted, even on open connections.
-pub(crate) fn remove(
-    records: &mut (impl Records + ?Sized),
-    command: &v1::RemoveIssuer,
-) -> Result<Result<u64, Refusal>, Fault> {
+pub(crate) fn remove(records: &mut (impl Records + ?Sized), command: &v1::RemoveIssuer) -> Result<u64, ApplyError> {
     let key = <&[u8; 16]>::try_from(command.id.as_ref()).map(keys::issuer);
     let stored: Option<IssuerRecord> = key.as_ref().map_or(Ok(None), |key| load(records, key))?;
     let (Ok(key), Some(record)) = (key, stored.filter(|record| !record.removed)) else {
-        return Ok(Err(
-            Refusal::new(Code::NotFound, "no such platform").next("symbolon issuer list")
-        ));
+        return Err(Refusal::new(Code::NotFound, "no such platform")
+            .next("symbolon issuer list")
+            .into());
     };
     let record = IssuerRecord {
         revision: record.revision + 1,
@@ -179,7 +174,7 @@ pub(crate) fn remove(
         ..record
     };
     store(records, key, &record);
-    Ok(Ok(record.revision))
+    Ok(record.revision)
 }
 
 fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {

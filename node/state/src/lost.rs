@@ -2,7 +2,7 @@
 //! verified.
 
 use crate::clock::Clock;
-use crate::commands::{Refusal, Success};
+use crate::commands::{ApplyError, Refusal, Success};
 use crate::keys;
 use crate::levels;
 use crate::machine::{BootView, Effect, Machine};
@@ -60,7 +60,7 @@ pub(crate) fn lose(
     records: &mut dyn Records,
     log_index: u64,
     lose: &v1::LoseNode,
-) -> Result<Result<Success, Refusal>, Fault> {
+) -> Result<Success, ApplyError> {
     let conflict = |message: String| Refusal::new(Code::Conflict, message).next("symbolon status");
     let member = machine
         .roster
@@ -68,10 +68,10 @@ pub(crate) fn lose(
         .into_iter()
         .find(|node| u32::from(*node) == lose.node);
     let Some(node) = member else {
-        return Ok(Err(conflict(format!("the cluster has no node {}", lose.node))));
+        return Err(conflict(format!("the cluster has no node {}", lose.node)).into());
     };
     if machine.lost.contains(&node) {
-        return Ok(Err(conflict(format!("node {node} was declared lost before"))));
+        return Err(conflict(format!("node {node} was declared lost before")).into());
     }
     let last_reading = lose.last.as_ref();
     let clock = Clock::read(records)?;
@@ -81,7 +81,7 @@ pub(crate) fn lose(
     let was_active = was_active && !symbolon_sabotage::Bug::LostWhileThere.on();
     if was_active {
         let message = format!("node {node} has taken part since this command was made: it is not lost");
-        return Ok(Err(conflict(message)));
+        return Err(conflict(message).into());
     }
     let left = machine.roster.nodes.len() - machine.lost.len() - 1;
     if left < usize::from(machine.roster.threshold) {
@@ -89,7 +89,7 @@ pub(crate) fn lose(
             "the cluster needs {} nodes, and would have {left}",
             machine.roster.threshold
         );
-        return Ok(Err(conflict(message)));
+        return Err(conflict(message).into());
     }
     store(records, keys::lost(node), &Lost { log_index });
     machine.lost.insert(node);
@@ -100,8 +100,8 @@ pub(crate) fn lose(
         store(records, keys::level(), &Level { level });
         effects.push(Effect::FeatureLevel { level });
     }
-    Ok(Ok(Success {
+    Ok(Success {
         effects,
         ..Success::default()
-    }))
+    })
 }

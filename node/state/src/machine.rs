@@ -1,7 +1,7 @@
 //! The state machine, which applies one log entry at a time and returns its outcome and effects.
 
 use crate::clock::{Clock, ClockQuorum, agreed_clock_time};
-use crate::commands::LogPosition;
+use crate::commands::{ApplyError, LogPosition};
 use crate::entry::{Entry, Kind};
 use crate::keys;
 use crate::records::{Boot, Level, PrincipalUse};
@@ -294,15 +294,16 @@ impl Machine {
                 let Ok(step) = v1::RosterStep::decode(payload) else {
                     return Ok(Applied::default());
                 };
-                let applied = match self.propose_successor(records, entry.index, step)? {
+                let applied = match self.propose_successor(records, entry.index, step) {
                     Ok(effects) => Applied {
                         effects,
                         ..Applied::default()
                     },
-                    Err(refusal) => Applied {
+                    Err(ApplyError::Refused(refusal)) => Applied {
                         outcome: refusal.outcome(),
                         ..Applied::default()
                     },
+                    Err(ApplyError::Fault(fault)) => return Err(fault),
                 };
                 return Ok(applied);
             }

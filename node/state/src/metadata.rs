@@ -2,14 +2,14 @@
 //! metadata version that it is based on, so that nobody overwrites changes that they have not seen.
 
 use crate::access::Subject;
-use crate::commands::{LogPosition, Refusal, Success};
+use crate::commands::{ApplyError, LogPosition, Refusal, Success};
 use crate::keys;
 use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{MetadataRecord, MetadataText, SecretRecord};
 use crate::secrets::{change_effect, check_permission, check_tenant};
 use crate::versions_kept::{destroy_excess, excess, versions_to_keep};
-use crate::view::{Fault, Records, store};
+use crate::view::{Records, store};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use symbolon_policy::Action;
@@ -25,19 +25,11 @@ pub(crate) fn set(
     position: LogPosition<'_>,
     author: &Subject,
     change: &v1::SetMetadata,
-) -> Result<Result<Success, Refusal>, Fault> {
-    let path = match check_form(author, change) {
-        Ok(path) => path,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    if let Err(refusal) = check_permission(machine, position, author, Action::WriteMetadata, &path, None) {
-        return Ok(Err(refusal));
-    }
+) -> Result<Success, ApplyError> {
+    let path = check_form(author, change)?;
+    check_permission(machine, position, author, Action::WriteMetadata, &path, None)?;
     let Some((id, mut secret)) = query::secret_at(records, author.tenant, &path)? else {
-        return Ok(Err(Refusal::new(
-            Code::NotFound,
-            format!("there is no secret at {path}"),
-        )));
+        return Err(Refusal::new(Code::NotFound, format!("there is no secret at {path}")).into());
     };
     let current = query::metadata(records, id)?;
     if change.secret != id.bytes().as_slice() || change.previous != current.version {
@@ -45,22 +37,17 @@ pub(crate) fn set(
             "the metadata of {path} is at version {}; this change follows version {}",
             current.version, change.previous
         );
-        return Ok(Err(
-            Refusal::new(Code::Conflict, message).next(format!("symbolon metadata get {path}, then change it again"))
-        ));
+        return Err(Refusal::new(Code::Conflict, message)
+            .next(format!("symbolon metadata get {path}, then change it again"))
+            .into());
     }
-    let entries = match merge_entries(current.entries, change) {
-        Ok(entries) => entries,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+    let entries = merge_entries(current.entries, change)?;
     let mut effects = vec![Effect::Metadata { secret: id }];
     if let Some(settings) = &change.settings {
         // Keeping fewer versions destroys the others, now and later, so it needs the same permission.
         let destroys = keeps_fewer(&secret, settings, machine.level);
-        if let Err(refusal) = check_if(destroys, || {
-            check_permission(machine, position, author, Action::Destroy, &path, None)
-        }) {
-            return Ok(Err(refusal));
+        if destroys {
+            check_permission(machine, position, author, Action::Destroy, &path, None)?;
         }
         secret.max_versions = settings.max_versions;
         secret.cas_required = settings.cas_required;
@@ -83,15 +70,11 @@ pub(crate) fn set(
         author: Bytes::copy_from_slice(author.id.bytes()),
     };
     store(records, keys::metadata(id), &record);
-    Ok(Ok(Success {
+    Ok(Success {
         version,
         effects,
         ..Success::default()
-    }))
-}
-
-fn check_if(needed: bool, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
-    if needed { check() } else { Ok(()) }
+    })
 }
 
 /// Returns whether the new settings keep fewer versions than the current ones.

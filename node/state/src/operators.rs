@@ -1,6 +1,6 @@
 //! Changes of operators. The genesis roster names the first operators, and the current operators sign each change.
 
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::identity;
 use crate::keys;
 use crate::records::OperatorsRecord;
@@ -49,25 +49,25 @@ pub(crate) fn set(
     operators: &Operators,
     command: &ParsedCommand,
     set: &v1::SetOperators,
-) -> Result<Result<Operators, Refusal>, Fault> {
+) -> Result<Operators, ApplyError> {
     let next = match operators.after(set, command.body_hash()) {
         Ok(next) => next,
         Err(error @ BadChange::Outdated) => {
-            return Ok(Err(Refusal::new(Code::Conflict, error.to_string())
-                .next("symbolon operator list, then make the change anew")));
+            return Err(Refusal::new(Code::Conflict, error.to_string())
+                .next("symbolon operator list, then make the change anew")
+                .into());
         }
-        Err(error) => return Ok(Err(Refusal::new(Code::Malformed, error.to_string()))),
+        Err(error) => return Err(Refusal::new(Code::Malformed, error.to_string()).into()),
     };
     let change_count = records.scan(&[keys::OPERATORS], None, OPERATOR_CHANGES_MAX)?.len();
     if change_count >= OPERATOR_CHANGES_MAX {
-        return Ok(Err(Refusal::new(
+        return Err(Refusal::new(
             Code::TooLarge,
             format!("at most {OPERATOR_CHANGES_MAX} changes of operators"),
-        )));
+        )
+        .into());
     }
-    if let Err(refusal) = identity::replace_operators(records, roster, &operators.list, &next.list)? {
-        return Ok(Err(refusal));
-    }
+    identity::replace_operators(records, roster, &operators.list, &next.list)?;
     let signatures = command.signatures.iter().map(|signature| v1::CommandSignature {
         key: Bytes::copy_from_slice(&signature.key),
         signature: Bytes::copy_from_slice(&signature.signature),
@@ -80,5 +80,5 @@ pub(crate) fn set(
         command: signed.encode_to_vec().into(),
     };
     store(records, keys::operators(change_count as u64 + 1), &record);
-    Ok(Ok(next))
+    Ok(next)
 }

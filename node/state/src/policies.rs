@@ -1,6 +1,6 @@
 //! Policy sets. A set is versioned, replaced as a whole, and signed by as many operators as the roster requires.
 
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::keys;
 use crate::query;
 use crate::records::{PolicyRecord, PolicyText};
@@ -42,16 +42,17 @@ pub(crate) fn set(
     command: &v1::SetPolicies,
     body_hash: &Hash,
     level: u32,
-) -> Result<Result<(u64, Arc<PolicySet>), Refusal>, Fault> {
+) -> Result<(u64, Arc<PolicySet>), ApplyError> {
     let current = query::policies(records)?;
     if command.previous != current.version {
-        return Ok(Err(Refusal::new(
+        return Err(Refusal::new(
             Code::Conflict,
             format!(
                 "the policies are at version {}, this change follows version {}",
                 current.version, command.previous
             ),
-        )));
+        )
+        .into());
     }
     let bytes: usize = command
         .sources
@@ -59,13 +60,13 @@ pub(crate) fn set(
         .map(|source| source.name.len() + source.text.len())
         .sum();
     if bytes > POLICY_BYTES_MAX || command.sources.len() > POLICY_SOURCES_MAX {
-        return Ok(Err(Refusal::new(
+        return Err(Refusal::new(
             Code::TooLarge,
             format!(
                 "{} files with {bytes} bytes of policies; at most {POLICY_SOURCES_MAX} with {POLICY_BYTES_MAX} are allowed",
                 command.sources.len()
             ),
-        )));
+        ).into());
     }
     let sources: Vec<Source> = command
         .sources
@@ -77,7 +78,7 @@ pub(crate) fn set(
         .collect();
     let set = match active.recompile(&sources, level) {
         Ok(set) => Arc::new(set),
-        Err(error) => return Ok(Err(Refusal::new(Code::BadPolicy, error.recorded()))),
+        Err(error) => return Err(Refusal::new(Code::BadPolicy, error.recorded()).into()),
     };
     let version = current.version + 1;
     let record = PolicyRecord {
@@ -94,5 +95,5 @@ pub(crate) fn set(
     };
     store(records, keys::policy(version), &record);
     store(records, keys::policy_head(), &record);
-    Ok(Ok((version, set)))
+    Ok((version, set))
 }

@@ -3,7 +3,7 @@
 //! nodes.
 
 use crate::clock::Clock;
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::issuers;
 use crate::keys;
 use crate::levels;
@@ -159,13 +159,13 @@ impl Machine {
         records: &mut dyn Records,
         log_index: u64,
         mut step: v1::RosterStep,
-    ) -> Result<Result<Vec<Effect>, Refusal>, Fault> {
-        let conflict = |reason: String| Ok(Err(Refusal::new(Code::Conflict, reason).next("symbolon status")));
+    ) -> Result<Vec<Effect>, ApplyError> {
+        let conflict = |reason: String| Err(Refusal::new(Code::Conflict, reason).next("symbolon status").into());
         if self.level < levels::SUCCESSION {
             let message = "the cluster's feature level does not allow other nodes yet";
-            return Ok(Err(
-                Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes")
-            ));
+            return Err(Refusal::new(Code::UnknownVersion, message)
+                .next("upgrade all nodes")
+                .into());
         }
         if let Some(roster) = &mut step.roster {
             // Each node signs through the log, after it has applied this entry.
@@ -183,7 +183,7 @@ impl Machine {
                 .is_some_and(|waiting| is_same_roster(&waiting.roster))
         {
             // This is a retry: the sender did not learn that the roster was accepted.
-            return Ok(Ok(Vec::new()));
+            return Ok(Vec::new());
         }
         let next = match rosters.successor(&step, self.provider.as_ref()) {
             Ok(next) => next,
@@ -206,7 +206,7 @@ impl Machine {
         self.successor = Some(Successor { step, roster: next });
         let mut effects = self.lose_leaving_nodes(records, log_index);
         effects.push(Effect::Successor);
-        Ok(Ok(effects))
+        Ok(effects)
     }
 
     /// Declares the leaving nodes lost if t staying nodes have signed the next roster. A node signs only after it has

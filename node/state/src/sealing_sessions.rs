@@ -1,7 +1,7 @@
 //! Sealing sessions: one key exchange of a writer with every node serves many writes (docs/specs/sealing.md).
 
 use crate::access::Subject;
-use crate::commands::{LogPosition, Refusal};
+use crate::commands::{ApplyError, LogPosition, Refusal};
 use crate::keys;
 use crate::records::{SessionRecord, SessionUse};
 use crate::view::{Fault, Records, load, store};
@@ -19,9 +19,9 @@ pub(crate) fn open_session(
     position: LogPosition<'_>,
     dealer: &Subject,
     open: &v1::OpenSession,
-) -> Result<Result<Hash, Refusal>, Fault> {
+) -> Result<Hash, ApplyError> {
     if open.epoch != roster.version || open.roster_hash != roster.hash.as_slice() {
-        return Ok(Err(epoch_changed(roster)));
+        return Err(epoch_changed(roster).into());
     }
     let ciphertexts: Vec<SealingCiphertext> = open
         .ciphertexts
@@ -33,7 +33,7 @@ pub(crate) fn open_session(
             "a session holds {} ciphertexts of {SEALING_CIPHERTEXT_BYTES} bytes",
             roster.nodes.len()
         );
-        return Ok(Err(Refusal::new(Code::BadSession, message)));
+        return Err(Refusal::new(Code::BadSession, message).into());
     }
     let scope = SessionScope {
         cluster: roster.cluster.0,
@@ -44,7 +44,7 @@ pub(crate) fn open_session(
     let id = session_id(&scope, &ciphertexts);
     let key = keys::session(&id);
     if records.get(&key)?.is_some() {
-        return Ok(Err(Refusal::new(Code::BadSession, "this session exists already")));
+        return Err(Refusal::new(Code::BadSession, "this session exists already").into());
     }
     let record = SessionRecord {
         dealer: Bytes::copy_from_slice(dealer.id.bytes()),
@@ -55,7 +55,7 @@ pub(crate) fn open_session(
     store(records, key.clone(), &record);
     store(records, keys::session_use(&id), &SessionUse::default());
     records.put(keys::due(record.expires_ms, &key), Bytes::new());
-    Ok(Ok(id))
+    Ok(id)
 }
 
 pub(crate) fn epoch_changed(roster: &Roster) -> Refusal {
@@ -73,11 +73,11 @@ pub(crate) fn use_session(
     dealer: &Subject,
     epoch: u64,
     id: &Hash,
-) -> Result<Result<(), Refusal>, Fault> {
+) -> Result<(), ApplyError> {
     let reject = |message: &str| {
-        Ok(Err(
-            Refusal::new(Code::BadSession, message).next("open a new sealing session and write anew")
-        ))
+        Err(Refusal::new(Code::BadSession, message)
+            .next("open a new sealing session and write anew")
+            .into())
     };
     let Some(session) = load::<SessionRecord>(records, &keys::session(id))? else {
         return reject("the sealing session is unknown");
@@ -101,7 +101,7 @@ pub(crate) fn use_session(
     usage.dealings += 1;
     usage.pending += 1;
     store(records, keys::session_use(id), &usage);
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Decrements a session's count of pending dealings. Drops the session if it allows no more dealings and none is

@@ -1,7 +1,7 @@
 //! Writes of secrets: `put`, as specified in docs/specs/fragment.md.
 
 use crate::access::{Access, Subject};
-use crate::commands::{LogPosition, Refusal, Success};
+use crate::commands::{ApplyError, LogPosition, Refusal, Success};
 use crate::keys;
 use crate::levels;
 use crate::machine::{Effect, Machine};
@@ -10,7 +10,7 @@ use crate::query;
 use crate::records::{PendingDealing, SecretRecord, VersionRecord, VersionState};
 use crate::sealing_sessions::{epoch_changed, open_session, use_session};
 use crate::versions_kept::{destroy_excess, drop_oldest, excess};
-use crate::view::{Fault, Records, store};
+use crate::view::{Records, store};
 use bytes::Bytes;
 use symbolon_crypto::Hash;
 use symbolon_crypto::context::ValueContext;
@@ -42,32 +42,18 @@ pub(crate) fn put(
     command: &ParsedCommand,
     author: &Subject,
     put: &v1::PutSecret,
-) -> Result<Result<Success, Refusal>, Fault> {
-    let (path, id) = match check_form(machine, author, put) {
-        Ok(checked) => checked,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    if let Err(refusal) = check_permission(machine, position, author, Action::Write, &path, Some(put.cas)) {
-        return Ok(Err(refusal));
-    }
-    let mut secret = match find_or_create_secret(machine, records, author, &path, id, put)? {
-        Ok(secret) => secret,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+) -> Result<Success, ApplyError> {
+    let (path, id) = check_form(machine, author, put)?;
+    check_permission(machine, position, author, Action::Write, &path, Some(put.cas))?;
+    let mut secret = find_or_create_secret(machine, records, author, &path, id, put)?;
     if secret.cas_required && !put.cas {
         let message = format!("{path} takes only writes that state the version they follow");
-        return Ok(Err(
-            Refusal::new(Code::CasRequired, message).next(format!("symbolon put {path} --cas {}", secret.latest))
-        ));
+        return Err(Refusal::new(Code::CasRequired, message)
+            .next(format!("symbolon put {path} --cas {}", secret.latest))
+            .into());
     }
-    let digests = match check_dealing(machine, command, author, put, id) {
-        Ok(digests) => digests,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
-    let session = match check_session(machine, records, position, author, put)? {
-        Ok(session) => session,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+    let digests = check_dealing(machine, command, author, put, id)?;
+    let session = check_session(machine, records, position, author, put)?;
 
     if secret.latest == 0 {
         names::index_secret(records, author.tenant, &path, id)?;
@@ -111,11 +97,11 @@ pub(crate) fn put(
         chain: Bytes::copy_from_slice(position.chain),
     };
     store(records, keys::pending(position.index), &pending);
-    Ok(Ok(Success {
+    Ok(Success {
         version: put.version,
         record_hash: Bytes::copy_from_slice(&digests.record),
         effects,
-    }))
+    })
 }
 
 /// Returns the effect that reports a change to watchers. `effects` are those of the same entry; they name the versions
@@ -328,25 +314,23 @@ fn find_or_create_secret(
     path: &Path,
     id: SecretId,
     put: &v1::PutSecret,
-) -> Result<Result<SecretRecord, Refusal>, Fault> {
+) -> Result<SecretRecord, ApplyError> {
     let conflict = |latest: u64| {
-        Ok(Err(Refusal::new(
+        Err(Refusal::new(
             Code::Conflict,
             format!(
                 "{path} is at version {latest}; this write makes {} after {}",
                 put.version, put.previous
             ),
         )
-        .next(format!("symbolon get {path}, then write again"))))
+        .next(format!("symbolon get {path}, then write again"))
+        .into())
     };
     let secret = match query::secret_at(records, author.tenant, path)? {
         Some((existing_id, secret)) if existing_id == id => secret,
         Some((_, secret)) => return conflict(secret.latest),
         None if records.get(&keys::secret(author.tenant, id))?.is_some() => {
-            return Ok(Err(Refusal::new(
-                Code::Exists,
-                "this secret id belongs to another path",
-            )));
+            return Err(Refusal::new(Code::Exists, "this secret id belongs to another path").into());
         }
         None => SecretRecord {
             id: put.secret.clone(),
@@ -361,7 +345,7 @@ fn find_or_create_secret(
     if !is_next_version {
         return conflict(secret.latest);
     }
-    Ok(Ok(secret))
+    Ok(secret)
 }
 
 fn check_dealing(
@@ -403,29 +387,28 @@ fn check_session(
     position: LogPosition<'_>,
     author: &Subject,
     put: &v1::PutSecret,
-) -> Result<Result<Hash, Refusal>, Fault> {
+) -> Result<Hash, ApplyError> {
     let Ok(session_id) = Hash::try_from(put.session.as_ref()) else {
-        return Ok(Err(Refusal::new(Code::BadSession, "a session id has 32 bytes")));
+        return Err(Refusal::new(Code::BadSession, "a session id has 32 bytes").into());
     };
     if let Some(open) = &put.open {
-        match open_session(&machine.roster, records, position, author, open)? {
-            Ok(id) if id == session_id => {}
-            Ok(id) => {
-                // A refused command has no effect, so remove the session again.
-                let key = keys::session(&id);
-                records.delete(keys::due(
-                    position.now_ms.saturating_add(symbolon_wire::limits::SESSION_MS_MAX),
-                    &key,
-                ));
-                records.delete(key);
-                records.delete(keys::session_use(&id));
-                return Ok(Err(Refusal::new(
-                    Code::BadSession,
-                    "the session inside is not the one that the write names",
-                )));
-            }
-            Err(refusal) => return Ok(Err(refusal)),
+        let id = open_session(&machine.roster, records, position, author, open)?;
+        if id != session_id {
+            // A refused command has no effect, so remove the session again.
+            let key = keys::session(&id);
+            records.delete(keys::due(
+                position.now_ms.saturating_add(symbolon_wire::limits::SESSION_MS_MAX),
+                &key,
+            ));
+            records.delete(key);
+            records.delete(keys::session_use(&id));
+            return Err(Refusal::new(
+                Code::BadSession,
+                "the session inside is not the one that the write names",
+            )
+            .into());
         }
     }
-    Ok(use_session(records, position, author, put.epoch, &session_id)?.map(|()| session_id))
+    use_session(records, position, author, put.epoch, &session_id)?;
+    Ok(session_id)
 }

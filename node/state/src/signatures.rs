@@ -1,9 +1,9 @@
 //! Determines who must sign a command, and verifies the signatures.
 
 use crate::access::Subject;
-use crate::commands::{Refusal, Rules};
+use crate::commands::{ApplyError, Refusal, Rules};
 use crate::identity;
-use crate::view::{Fault, View};
+use crate::view::View;
 use symbolon_wire::Code;
 use symbolon_wire::command::{ParsedCommand, signing_bytes};
 use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
@@ -17,15 +17,16 @@ impl Rules<'_> {
         view: &(impl View + ?Sized),
         now_ms: u64,
         command: &ParsedCommand,
-    ) -> Result<Result<Subject, Refusal>, Fault> {
+    ) -> Result<Subject, ApplyError> {
         if command.cluster != self.roster.cluster {
-            return Ok(Err(Refusal::new(
+            return Err(Refusal::new(
                 Code::WrongCluster,
                 format!(
                     "the command is for cluster {}, this is {}",
                     command.cluster, self.roster.cluster
                 ),
-            )));
+            )
+            .into());
         }
         let needed = signatures_needed(&command.payload, self.operators);
         let ahead = if needed > 1 {
@@ -41,9 +42,9 @@ impl Rules<'_> {
                     command.expires_ms, now_ms
                 ),
             );
-            return Ok(Err(
-                refusal.next("check this machine's clock, then send the command anew")
-            ));
+            return Err(refusal
+                .next("check this machine's clock, then send the command anew")
+                .into());
         }
         if needed > 0 {
             self.verify_operator_signatures(view, now_ms, command, needed)
@@ -58,8 +59,8 @@ impl Rules<'_> {
         view: &(impl View + ?Sized),
         now_ms: u64,
         command: &ParsedCommand,
-    ) -> Result<Result<Subject, Refusal>, Fault> {
-        let reject = |message: &str| Ok(Err(Refusal::new(Code::BadSignature, message)));
+    ) -> Result<Subject, ApplyError> {
+        let reject = |message: &str| Err(Refusal::new(Code::BadSignature, message).into());
         let [signature] = command.signatures.as_slice() else {
             return reject("this kind of command carries one signature");
         };
@@ -69,14 +70,15 @@ impl Rules<'_> {
             false => identity::find_signer(view, &signature.key, now_ms)?,
         };
         let Some((subject, key)) = signer else {
-            return Ok(Err(match is_join {
+            let refusal = match is_join {
                 true => Refusal::new(
                     Code::UnknownKey,
                     "the invitation was used, has expired, or was withdrawn",
                 )
                 .next("ask an operator for another: symbolon agent invite"),
                 false => Refusal::new(Code::UnknownKey, "the signing key belongs to no live principal"),
-            }));
+            };
+            return Err(refusal.into());
         };
         if subject.id != command.principal {
             return reject("the signing key belongs to another principal");
@@ -88,7 +90,7 @@ impl Rules<'_> {
         if is_invalid {
             return reject("the signature is wrong");
         }
-        Ok(Ok(subject))
+        Ok(subject)
     }
 
     /// Checks that enough different operators signed, and that every signature is valid.
@@ -98,8 +100,8 @@ impl Rules<'_> {
         now_ms: u64,
         command: &ParsedCommand,
         needed: u32,
-    ) -> Result<Result<Subject, Refusal>, Fault> {
-        let reject = |message: &str| Ok(Err(Refusal::new(Code::BadSignature, message)));
+    ) -> Result<Subject, ApplyError> {
+        let reject = |message: &str| Err(Refusal::new(Code::BadSignature, message).into());
         let signed = signing_bytes(&command.body_bytes);
         let mut author = None;
         let mut count = 0;
@@ -131,14 +133,15 @@ impl Rules<'_> {
             count
         };
         if count < needed {
-            return Ok(Err(Refusal::new(
+            return Err(Refusal::new(
                 Code::TooFewSignatures,
                 format!("{count} of {needed} operators have signed"),
             )
-            .next("collect the missing operators' signatures over the same bytes")));
+            .next("collect the missing operators' signatures over the same bytes")
+            .into());
         }
         match author {
-            Some(author) => Ok(Ok(author)),
+            Some(author) => Ok(author),
             None => reject("the operator that the command names has not signed it"),
         }
     }

@@ -2,10 +2,10 @@
 //! policy overrides a suspension.
 
 use crate::approvals::grants;
-use crate::commands::Refusal;
+use crate::commands::{ApplyError, Refusal};
 use crate::identity::load_registered;
 use crate::keys;
-use crate::view::{Fault, Records, store};
+use crate::view::{Records, store};
 use prost::Message;
 use symbolon_wire::path::Path;
 use symbolon_wire::rights::SUSPENSIONS_MAX;
@@ -13,20 +13,13 @@ use symbolon_wire::{Code, v1};
 
 /// Adds a suspension. It never shortens an existing one, because restoring access needs as many signatures as a
 /// registration.
-pub(crate) fn add(
-    records: &mut dyn Records,
-    command: &v1::LimitPrincipal,
-    now_ms: u64,
-) -> Result<Result<(), Refusal>, Fault> {
-    let (id, mut record) = match load_registered(records, &command.id)? {
-        Ok(principal) => principal,
-        Err(refusal) => return Ok(Err(refusal)),
-    };
+pub(crate) fn add(records: &mut dyn Records, command: &v1::LimitPrincipal, now_ms: u64) -> Result<(), ApplyError> {
+    let (id, mut record) = load_registered(records, &command.id)?;
     let Some(new) = command.suspension.clone().filter(|new| new.lasts(now_ms)) else {
-        return Ok(Err(Refusal::new(Code::Expired, "a suspension ends in the future")));
+        return Err(Refusal::new(Code::Expired, "a suspension ends in the future").into());
     };
     if let (false, Err(error)) = (new.path.is_empty(), Path::parse(&new.path)) {
-        return Ok(Err(Refusal::new(Code::BadPath, error.to_string())));
+        return Err(Refusal::new(Code::BadPath, error.to_string()).into());
     }
     let mut grants = grants(&record)?;
     #[cfg(feature = "sabotage")]
@@ -35,18 +28,18 @@ pub(crate) fn add(
     }
     // Leave the revision unchanged, so that a change that is still collecting signatures remains valid.
     if grants.suspensions.iter().any(|old| old.includes(&new)) {
-        return Ok(Ok(()));
+        return Ok(());
     }
     grants.suspensions.retain(|old| old.lasts(now_ms) && !new.includes(old));
     grants.suspensions.push(new);
     if grants.suspensions.len() > SUSPENSIONS_MAX {
         let message = format!("{} has {SUSPENSIONS_MAX} suspensions already", record.name);
-        return Ok(Err(
-            Refusal::new(Code::TooLarge, message).next("suspend it from a folder above them, or from everything")
-        ));
+        return Err(Refusal::new(Code::TooLarge, message)
+            .next("suspend it from a folder above them, or from everything")
+            .into());
     }
     record.grants = grants.encode_to_vec().into();
     record.revision += 1;
     store(records, keys::principal(id), &record);
-    Ok(Ok(()))
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Deletes, undeletes and destroys versions of secrets.
 
 use crate::access::Subject;
-use crate::commands::{LogPosition, Refusal, Success};
+use crate::commands::{ApplyError, LogPosition, Refusal, Success};
 use crate::keys;
 use crate::machine::{Effect, Machine};
 use crate::query;
@@ -69,26 +69,20 @@ pub(crate) fn change(
     author: &Subject,
     change: VersionChange,
     selection: &v1::SecretVersions,
-) -> Result<Result<Success, Refusal>, Fault> {
-    let path = match Path::parse(&selection.path) {
-        Ok(path) => path,
-        Err(error) => return Ok(Err(Refusal::new(Code::BadPath, error.to_string()))),
-    };
-    if let Err(refusal) = check_tenant(author, &selection.tenant) {
-        return Ok(Err(refusal));
-    }
+) -> Result<Success, ApplyError> {
+    let path = Path::parse(&selection.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
+    check_tenant(author, &selection.tenant)?;
     if selection.versions.len() > DELETE_VERSIONS_MAX {
-        return Ok(Err(Refusal::new(
+        return Err(Refusal::new(
             Code::TooLarge,
             format!("at most {DELETE_VERSIONS_MAX} versions at once"),
-        )));
+        )
+        .into());
     }
-    if let Err(refusal) = check_permission(machine, position, author, change.action(), &path, None) {
-        return Ok(Err(refusal));
-    }
+    check_permission(machine, position, author, change.action(), &path, None)?;
     let not_found = || Refusal::new(Code::NotFound, format!("{path} has no such version"));
     let Some((id, mut secret)) = query::secret_at(records, author.tenant, &path)? else {
-        return Ok(Err(not_found()));
+        return Err(not_found().into());
     };
     if selection.secret != id.bytes().as_slice() || selection.latest != secret.latest {
         let message = format!(
@@ -97,7 +91,7 @@ pub(crate) fn change(
             change.action().name(),
             selection.latest
         );
-        return Ok(Err(Refusal::new(Code::Conflict, message)));
+        return Err(Refusal::new(Code::Conflict, message).into());
     }
     let all_versions = selection.versions.is_empty();
     let numbers: Vec<u64> = if all_versions {
@@ -108,14 +102,14 @@ pub(crate) fn change(
     let mut updates = BTreeMap::new();
     for number in numbers {
         let Some(state) = load::<VersionState>(records, &keys::version_state(id, number))? else {
-            return Ok(Err(not_found()));
+            return Err(not_found().into());
         };
         if change == VersionChange::Undelete && state.destroyed {
             if all_versions {
                 continue;
             }
             let message = format!("version {number} of {path} was destroyed and cannot be shown again");
-            return Ok(Err(Refusal::new(Code::NotFound, message)));
+            return Err(Refusal::new(Code::NotFound, message).into());
         }
         if let Some(new_state) = change.apply_to(&state) {
             updates.insert(number, (state, new_state));
@@ -139,11 +133,11 @@ pub(crate) fn change(
     }
     let version = secret.latest;
     store(records, keys::secret(author.tenant, id), &secret);
-    Ok(Ok(Success {
+    Ok(Success {
         version,
         effects,
         ..Success::default()
-    }))
+    })
 }
 
 /// Removes the dealing of a version, so that no node keeps a fragment of it or waits for one.
