@@ -6,7 +6,7 @@ use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
 use symbolon_wire::path::Path;
 
 use symbolon_cli_common::output::say;
-use symbolon_proxy::forms::key_names::may_mean_key;
+use symbolon_proxy::forms::key_names::may_need_masking;
 
 use super::guard::Guard;
 
@@ -57,7 +57,7 @@ fn name_suggests_secret(name: &str, path: &Path) -> bool {
     let last = path.as_str().rsplit('/').next().unwrap_or_default();
     let words = [name, last].into_iter().flat_map(|name| name.split(['_', '-', '.']));
     let mut words = words.map(str::to_ascii_lowercase);
-    words.any(|word| may_mean_key(&word) || word.ends_with("pin"))
+    words.any(|word| may_need_masking(&word))
 }
 
 /// Returns whether an everyday value is too common to mask, whatever its name: it has one or two words, or is a number.
