@@ -8,6 +8,7 @@ pub mod dotenv;
 pub mod error_advice;
 pub mod failure;
 pub mod interrupt;
+pub mod json;
 pub mod limits;
 pub mod names;
 pub mod output;

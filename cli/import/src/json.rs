@@ -2,12 +2,10 @@
 //! stored as it is, and any other value as it is written in the file, so that a long number keeps its digits.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::json::Members;
 use zeroize::Zeroizing;
 
 /// The fields of a JSON object, with Vault's metadata if it has any.
@@ -20,45 +18,9 @@ pub(crate) struct Object {
     pub(crate) expires: Option<String>,
 }
 
-/// All entries of an object, including duplicate keys, which a map would hide.
-struct Entries<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Entries<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct EntriesVisitor;
-        impl<'de> Visitor<'de> for EntriesVisitor {
-            type Value = Entries<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut entries = Vec::new();
-                while let Some(entry) = map.next_entry()? {
-                    entries.push(entry);
-                }
-                Ok(Entries(entries))
-            }
-        }
-        deserializer.deserialize_map(EntriesVisitor)
-    }
-}
-
-impl<'a> Entries<'a> {
-    fn object(&self, name: &str) -> Option<Entries<'a>> {
-        let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
-        serde_json::from_str(value.get()).ok()
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(key, _)| key == name)
-    }
-}
-
 /// Parses an object. Errors name the position, and never quote the text.
 pub(crate) fn read(text: &str) -> Result<Object, Error> {
-    let top: Entries<'_> = serde_json::from_str(text).map_err(|error| {
+    let top: Members<'_> = serde_json::from_str(text).map_err(|error| {
         usage(format!(
             "line {} column {}: this is not a JSON object of names and values",
             error.line(),
@@ -70,7 +32,7 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     let data = top
         .object("data")
         .filter(|_| top.has("request_id") || top.has("lease_id") || top.0.len() == 1);
-    let is_null = |data: &Entries<'_>| {
+    let is_null = |data: &Members<'_>| {
         let mut fields = data.0.iter();
         fields.any(|(name, value)| name == "data" && value.get() == "null")
     };

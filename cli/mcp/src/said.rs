@@ -1,45 +1,17 @@
 //! Parses messages from a server to its client. Only tool lists and instructions are inspected.
 
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
+use serde::de::Error as _;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use symbolon_cli_common::json::Members;
 
 use super::message::Strict;
 use super::rules::folded;
 
-/// The members of a JSON object, with their values left unparsed.
-struct Members<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct MembersVisitor;
-        impl<'de> Visitor<'de> for MembersVisitor {
-            type Value = Vec<(String, &'de RawValue)>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::new();
-                while let Some(member) = map.next_entry()? {
-                    members.push(member);
-                }
-                Ok(members)
-            }
-        }
-        deserializer.deserialize_map(MembersVisitor).map(Self)
-    }
-}
-
-impl<'a> Members<'a> {
-    /// Returns the values of the members with this name, ignoring case.
-    fn values_named(&self, name: &str) -> impl Iterator<Item = &'a RawValue> {
-        let members = self.0.iter().filter(move |(key, _)| folded(key) == name);
-        members.map(|(_, value)| *value)
-    }
+/// Returns the values of the members with this name, ignoring case.
+fn values_named<'a>(members: &Members<'a>, name: &str) -> impl Iterator<Item = &'a RawValue> {
+    let named = members.0.iter().filter(move |(key, _)| folded(key) == name);
+    named.map(|(_, value)| *value)
 }
 
 /// Parses a message if it contains a tool list or the server's instructions. Other messages are parsed only as far as
@@ -49,14 +21,13 @@ pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Erro
     let is_offer = |result: &RawValue| {
         let result = serde_json::from_str::<Members<'_>>(result.get());
         result.is_ok_and(|result| {
-            result
-                .values_named("tools")
-                .chain(result.values_named("instructions"))
+            values_named(&result, "tools")
+                .chain(values_named(&result, "instructions"))
                 .next()
                 .is_some()
         })
     };
-    if !message.values_named("result").any(is_offer) {
+    if !values_named(&message, "result").any(is_offer) {
         return Ok(None);
     }
     let Strict(message) = serde_json::from_slice(line)?;
