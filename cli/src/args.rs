@@ -79,16 +79,34 @@ pub(crate) enum Verb {
     /// Create the genesis roster of a new cluster
     Init(verbs::init::Init),
     /// Create, list, add, remove or replace operators
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon operator list\n  \
+                      symbolon operator new spiffe://acme/operator/eve --out eve.identity\n  \
+                      symbolon operator add eve.identity.pub"
+    )]
     Operator(verbs::operators::Operator),
     /// Replace or move nodes
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon node replace 3                  # prints the commands to run\n  \
+                      symbolon node replace 3 node-4.toml      # replaces node 3 with node 4"
+    )]
     Node(verbs::node::Node),
     /// Create unseal keys, and unseal nodes with other operators
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon ceremony rehearse               # on a local cluster\n  \
+                      symbolon ceremony init keys.ceremony     # each operator in turn\n  \
+                      symbolon ceremony unseal"
+    )]
     Ceremony(verbs::ceremony::Ceremony),
     /// Create or show an identity
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon identity new spiffe://acme/agent/billing-bot --out bot.identity\n  \
+                      symbolon identity show --identity bot.identity"
+    )]
     Identity(verbs::identity::Identity),
     /// Store a new version of a secret
     Put(verbs::secrets::Put),
@@ -113,18 +131,38 @@ pub(crate) enum Verb {
     /// Watch a secret or folder for changes
     Watch(verbs::watch::Watch),
     /// Show or change a secret's unencrypted metadata
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon metadata get prod/stripe/key\n  \
+                      symbolon metadata set prod/stripe/key owner=billing rotate=2027-01"
+    )]
     Metadata(verbs::metadata::Metadata),
     /// Apply, show, validate or test policies
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon policy check policies/\n  \
+                      symbolon policy apply policies/ --dry-run     # shows what would change\n  \
+                      symbolon policy apply policies/"
+    )]
     Policy(verbs::policy::Policy),
     /// Register, list, change, suspend or remove agents
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  \
+                      symbolon agent register bot.identity.pub --owner ada@acme --purpose invoices --expires 90d\n  \
+                      symbolon agent list\n  \
+                      symbolon agent suspend billing-bot"
+    )]
     Agent(verbs::agent::Agent),
     /// Join a cluster with an invitation
     Join(verbs::join::Join),
     /// Manage OIDC issuers, such as GitHub, GitLab and Kubernetes
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon issuer add github\n  \
+                      symbolon issuer add kubernetes --name prod-k8s --kubectl\n  \
+                      symbolon issuer list"
+    )]
     Issuer(verbs::issuer::Issuer),
     /// Grant an agent, a CI job or a pod read access
     Allow(Box<verbs::allow::Allow>),
@@ -133,34 +171,63 @@ pub(crate) enum Verb {
     /// Send approval requests and alerts to Slack, Teams or a webhook
     Notify(verbs::notify::Notify),
     /// Manage the databases for leases and rotation
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon database add main postgres://admin@db.acme.example/shop --gateway gw-1\n  \
+                      symbolon database list"
+    )]
     Database(verbs::rotation::databases::Databases),
     /// Run the gateway that serves leases and rotations
     Gateway(verbs::gateway::Gateway),
     /// Manage dynamic database credentials
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon lease add main/orders --like orders\n  \
+                      symbolon lease list\n  \
+                      symbolon lease revoke main/orders      # all leases of this role"
+    )]
     Lease(verbs::lease::Leases),
     /// Rotate passwords and API keys
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon rotation add prod/shop/db --database main --every 30d\n  \
+                      symbolon rotation list\n  \
+                      symbolon rotation run prod/shop/db      # rotates it now"
+    )]
     Rotation(verbs::rotation::Rotations),
     /// Show what an agent may read, or who may read a secret
     Access(verbs::access::Access),
     /// Run a command with secrets, or behind the credential proxy
     Run(Box<symbolon_run::Run>),
     /// Run MCP servers without storing their keys in client settings
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon mcp import --to prod/mcp      # from the settings of MCP clients\n  \
+                      symbolon mcp list\n  \
+                      symbolon mcp allow github 'get_*'      # all tools whose names match"
+    )]
     Mcp(symbolon_mcp::Mcp),
     /// Show the requests that commands made through the proxy
     Runs(symbolon_run::runs::Runs),
     /// Show the state of every node
     Status(verbs::status::Status),
     /// Search, verify or export the audit logs
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon audit tail -f\n  \
+                      symbolon audit search prod/stripe --since 7d\n  \
+                      symbolon audit verify"
+    )]
     Audit(verbs::audit::Audit),
     /// Check this machine's settings and its connection to the cluster
     Doctor(verbs::doctor::Doctor),
     /// Show, sign or submit a command that needs several signatures
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon command show policies.command\n  \
+                      symbolon command sign policies.command --identity bob.identity\n  \
+                      symbolon command submit policies.command"
+    )]
     Command(verbs::command::Command),
     /// Explain an error code
     Explain(verbs::docs::Explain),

@@ -61,7 +61,11 @@ nodes until every operator has confirmed the new ones.")]
     #[command(after_help = "Example:\n  symbolon ceremony rehearse")]
     Rehearse,
     /// Back up your share on paper, or check a paper share
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon ceremony share show\n  \
+                      symbolon ceremony share check"
+    )]
     Share(Share),
 }
 
