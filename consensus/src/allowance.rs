@@ -1,12 +1,11 @@
 //! Rate limits per member, for actions that honest members seldom cause and a malicious one could cause endlessly.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::sync::lock;
 
 /// A rate limiter that allows each member a burst of `burst` actions, and one more action per `refill_interval`. Clones
 /// share the counts.
@@ -40,7 +39,7 @@ impl RateLimit {
     pub fn take_many(&self, member: u64, times: usize) -> bool {
         let times = u32::try_from(times).unwrap_or(u32::MAX);
         let now = Instant::now();
-        let mut full_at = lock(&self.full_at);
+        let mut full_at = self.full_at.lock();
         let new_full_at =
             full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(times);
         let allowed = new_full_at.duration_since(now) <= self.refill_interval * self.burst;

@@ -2,11 +2,12 @@
 //! (an entry that marks a snapshot).
 
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, LogState, RaftSnapshotBuilder, RaftStateMachine};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -20,7 +21,6 @@ use crate::progress::Progress;
 use crate::records::{NameKey, Overlay};
 use crate::snapshot::{SnapshotData, SnapshotMeta, Source, StateRoot, describe};
 use crate::storage::{Durability, Frozen, LogOp, Slot, Staging, Storage, StoreFault};
-use crate::sync::lock;
 use crate::types::{
     Applied, Entry, EntryPayload, LogId, RaftSnapshot, RaftSnapshotMeta, StoredMembership, TypeConfig, log_id, term_of,
 };
@@ -149,7 +149,7 @@ impl StateAdapter {
         };
         let current = current.filter(|meta| Some(log_id(meta.term, meta.index)) >= missing);
         let mut retained_indices = Vec::new();
-        let mut snapshots = lock(&shared.snapshots);
+        let mut snapshots = shared.snapshots.lock();
         for frozen in shared.store.frozen()? {
             let index = frozen.index();
             let if_same_index = |meta: &Option<SnapshotMeta>| meta.clone().filter(|meta| meta.index == index);
@@ -197,8 +197,7 @@ impl StateAdapter {
         let shared = Arc::clone(&self.shared);
         let machine = self
             .machine
-            .get_mut()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+            .get_mut();
         let mut replies = Vec::with_capacity(batch.len());
         let mut chain_values = Vec::with_capacity(batch.len());
         let mut chain = self.applied.as_ref().map_or(self.chain_start, |state| state.chain);
@@ -306,8 +305,7 @@ impl StateAdapter {
             after = Some(last.clone());
             let machine = self
                 .machine
-                .get_mut()
-                .unwrap_or_else(std::sync::PoisonError::into_inner);
+                .get_mut();
             let names: Vec<(NameKey, Bytes)> = records
                 .iter()
                 .flat_map(|(key, value)| machine.names_of(key, value))
@@ -333,8 +331,7 @@ impl StateAdapter {
             let view = self.shared.store.view();
             let machine = self
                 .machine
-                .get_mut()
-                .unwrap_or_else(std::sync::PoisonError::into_inner);
+                .get_mut();
             machine.restored(&*view, meta.index)?;
         }
         // This node can pass on the snapshot that it has installed.
@@ -349,7 +346,7 @@ impl Shared {
     fn describe_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
         let (shared, incarnation) = (Arc::downgrade(self), self.incarnation);
         let guard = self.progress.describe();
-        let mut describing = lock(&self.describing);
+        let mut describing = self.describing.lock();
         // Finished tasks take memory until they are joined.
         while describing.try_join_next().is_some() {}
         describing.spawn(async move {
@@ -369,7 +366,7 @@ impl Shared {
     }
 
     async fn remember_mark(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
-        if lock(&self.snapshots)
+        if self.snapshots.lock()
             .marked
             .as_ref()
             .is_some_and(|newer| newer.meta.index >= snapshot.meta.index)
@@ -378,7 +375,7 @@ impl Shared {
         }
         self.write_slot(Slot::Mark, snapshot.meta.encode()).await?;
         let meta = snapshot.meta.clone();
-        lock(&self.snapshots).marked = Some(snapshot);
+        self.snapshots.lock().marked = Some(snapshot);
         self.delete_unused_states()?;
         self.marks.send_replace(Some(meta));
         Ok(())
@@ -387,12 +384,12 @@ impl Shared {
     /// Makes a frozen state the snapshot that replication sends.
     async fn adopt(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         self.write_slot(Slot::Snapshot, snapshot.meta.encode()).await?;
-        lock(&self.snapshots).current = Some(snapshot);
+        self.snapshots.lock().current = Some(snapshot);
         self.delete_unused_states()
     }
 
     fn delete_unused_states(&self) -> Result<(), StoreFault> {
-        let snapshots = lock(&self.snapshots);
+        let snapshots = self.snapshots.lock();
         let both = [&snapshots.current, &snapshots.marked];
         let keep: Vec<u64> = both.into_iter().flatten().map(|snapshot| snapshot.meta.index).collect();
         drop(snapshots);
@@ -528,7 +525,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         if force {
             return Some(self.get_snapshot_builder().await);
         }
-        let snapshots = lock(&self.shared.snapshots);
+        let snapshots = self.shared.snapshots.lock();
         let marked = snapshots.marked.clone()?;
         if snapshots
             .current
@@ -561,15 +558,14 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         // If the install fails, the node answers nothing more, because `progress` still reports an install.
         let machine = self
             .machine
-            .get_mut()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+            .get_mut();
         machine.published(index);
         self.shared.progress.end_install(index);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
-        Ok(lock(&self.shared.snapshots)
+        Ok(self.shared.snapshots.lock()
             .current
             .as_ref()
             .map(RetainedSnapshot::to_raft_snapshot))

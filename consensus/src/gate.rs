@@ -5,9 +5,8 @@
 //! vote in terms up to the highest reported one, and none to a candidate, itself included, whose log is behind the
 //! furthest reported log.
 
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
-use crate::sync::lock;
 use crate::types::{LogId, log_id, term_of};
 
 /// A member's term and last log position. Members report it to a booted member, which keeps the maximum of all reports.
@@ -51,18 +50,18 @@ impl Gate {
     }
 
     pub(crate) fn open(&self, floor: TermAndLogEnd) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         *state = Some(state.unwrap_or_default().max(floor));
     }
 
     /// Closes the gate permanently: the member never takes part again.
     pub(crate) fn close(&self) {
-        *lock(&self.0) = None;
+        *self.0.lock() = None;
     }
 
     /// Returns the term and the log position that limit the member's votes, or `None` while the gate is closed.
     pub(crate) fn bars(&self) -> Option<TermAndLogEnd> {
-        *lock(&self.0)
+        *self.0.lock()
     }
 }
 

@@ -250,10 +250,10 @@ impl Consensus {
             vital: settings.vital,
             incoming: tokio::sync::Mutex::new(None),
             leader_progress: tokio::sync::Mutex::default(),
-            last_refusal: std::sync::Mutex::new(None),
+            last_refusal: parking_lot::Mutex::new(None),
             term_raise_limit: crate::receive::term_raise_limit(),
             reserve_limit: crate::receive::reserve_limit(),
-            counted_votes: std::sync::Mutex::default(),
+            counted_votes: parking_lot::Mutex::default(),
         };
         let (leader_changed, mut metrics) = (Arc::new(Notify::new()), raft.server_metrics());
         let signal = Arc::clone(&leader_changed);
@@ -580,7 +580,7 @@ impl Consensus {
     /// Returns the reason why the last offered snapshot was rejected.
     #[must_use]
     pub fn last_snapshot_refusal(&self) -> Option<SnapshotRefused> {
-        crate::sync::lock(&self.inner.receiver.last_refusal).clone()
+        self.inner.receiver.last_refusal.lock().clone()
     }
 
     /// Stops the member and waits until it no longer uses its store. The store closes when the last clones of this

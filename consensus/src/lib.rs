@@ -36,7 +36,6 @@ mod runtime;
 mod settings;
 mod snapshot;
 mod storage;
-mod sync;
 mod tail;
 mod takeover;
 #[cfg(feature = "testing")]

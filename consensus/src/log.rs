@@ -6,17 +6,17 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::entry::{decode_entry, decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote};
 use crate::limits::APPEND_BYTES_MAX;
 use crate::progress::{Progress, Sample, UnappliedEntry};
 use crate::storage::{Durability, LogOp, Slot, Storage, StoreFault};
-use crate::sync::lock;
 use crate::tail::Tail;
 use crate::types::{Entry, LogId, NOBODY, TypeConfig, Vote};
 
@@ -43,12 +43,12 @@ pub(crate) struct FaultCell(Mutex<Option<StoreFault>>);
 impl FaultCell {
     /// Records the fault, if it is the first, and converts it for openraft.
     pub(crate) fn note(&self, fault: StoreFault) -> io::Error {
-        lock(&self.0).get_or_insert_with(|| fault.clone());
+        self.0.lock().get_or_insert_with(|| fault.clone());
         fault.into()
     }
 
     pub(crate) fn get(&self) -> Option<StoreFault> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -88,12 +88,12 @@ impl LogAdapter {
 
     /// Returns the id of the last entry, durable or not.
     pub(crate) fn last(&self) -> Option<LogId> {
-        lock(&self.shared.tail).last
+        self.shared.tail.lock().last
     }
 
     /// Returns the ids of the last purged entry and of the last entry.
     pub(crate) fn state(&self) -> LogState<TypeConfig> {
-        let tail = lock(&self.shared.tail);
+        let tail = self.shared.tail.lock();
         LogState {
             last_purged_log_id: tail.purged,
             last_log_id: tail.last,
@@ -102,23 +102,23 @@ impl LogAdapter {
 
     /// Returns the number of bytes added to the log since this process started.
     pub(crate) fn bytes_appended(&self) -> u64 {
-        lock(&self.shared.tail).bytes_appended
+        self.shared.tail.lock().bytes_appended
     }
 
     /// Returns the newest known index after which at least `bytes` were added.
     pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
-        lock(&self.shared.tail).index_followed_by(bytes)
+        self.shared.tail.lock().index_followed_by(bytes)
     }
 
     /// Returns the durable vote.
     pub(crate) fn vote(&self) -> Vote {
-        lock(&self.shared.vote).unwrap_or_else(|| Vote::new(0, NOBODY))
+        self.shared.vote.lock().unwrap_or_else(|| Vote::new(0, NOBODY))
     }
 
     /// Returns whether `check` holds for every entry of `sample` that is not applied yet. Also returns `false` if some
     /// of them are no longer in memory.
     pub(crate) fn all_unapplied(&self, sample: Sample, mut check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
-        let tail = lock(&self.shared.tail);
+        let tail = self.shared.tail.lock();
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
         let applied = self.shared.progress.applied();
         tail.unapplied(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
@@ -143,7 +143,7 @@ impl LogAdapter {
             return Ok(Vec::new());
         }
         let (from, stored_until, recent) = {
-            let tail = lock(&self.shared.tail);
+            let tail = self.shared.tail.lock();
             let from = from.max(tail.purged.map_or(0, |id| id.index.saturating_add(1)));
             let in_memory = tail.first().unwrap_or(u64::MAX);
             let recent = tail.range(from.max(in_memory), until, bytes_max);
@@ -228,7 +228,7 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(*lock(&self.shared.vote))
+        Ok(*self.shared.vote.lock())
     }
 }
 
@@ -249,13 +249,13 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
             bytes: encode_vote(vote),
         }])
         .await?;
-        *lock(&self.shared.vote) = Some(*vote);
+        *self.shared.vote.lock() = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(id) = committed else { return Ok(()) };
-        *lock(&self.shared.committed) = Some(id);
+        *self.shared.committed.lock() = Some(id);
         let fault = Arc::clone(&self.shared.fault);
         // Losing this in a crash costs only time: the leader reports again how far the log is committed.
         let done = Box::new(move |result: Result<(), StoreFault>| {
@@ -272,7 +272,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(*lock(&self.shared.committed))
+        Ok(*self.shared.committed.lock())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -283,7 +283,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         let mut ops = Vec::new();
         let mut last = 0;
         {
-            let mut tail = lock(&self.shared.tail);
+            let mut tail = self.shared.tail.lock();
             for entry in entries {
                 let index = entry.log_id.index;
                 let bytes = encode_entry(&entry);
@@ -303,7 +303,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         let done = Box::new(move |result: Result<(), StoreFault>| {
             let result = match result {
                 Ok(()) => {
-                    lock(&shared.tail).durable(last);
+                    shared.tail.lock().durable(last);
                     Ok(())
                 }
                 Err(fault) => Err(shared.fault.note(fault)),
@@ -317,7 +317,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |id| id.index.saturating_add(1));
         let (log_last, purged) = {
-            let tail = lock(&self.shared.tail);
+            let tail = self.shared.tail.lock();
             (tail.last, tail.purged)
         };
         if log_last.is_none_or(|last| last.index < from) {
@@ -326,7 +326,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         self.shared.progress.cut(from);
         self.submit_and_wait(vec![LogOp::CutFrom { index: from }]).await?;
         // Only now: appends queued before the cut have reported durable, so none can mark a new entry as durable.
-        lock(&self.shared.tail).cut(from, last_log_id.max(purged));
+        self.shared.tail.lock().cut(from, last_log_id.max(purged));
         Ok(())
     }
 
@@ -338,7 +338,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
                 bytes: encode_log_id(&upto),
             },
         ];
-        lock(&self.shared.tail).purge(upto);
+        self.shared.tail.lock().purge(upto);
         self.shared.progress.accept(upto.index);
         self.submit_and_wait(ops).await
     }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use symbolon_sabotage::Bug;
 
 use crate::frame::{AppendReply, Reply, Request};
-use crate::sync::lock;
 use crate::transport::{Call, Transport};
 use crate::types::{Entry, EntryPayload, Membership, Payload, StoredMembership, Vote, term_of};
 
@@ -87,7 +86,7 @@ struct Shared {
     lie_count: AtomicU64,
     lies: Vec<Lie>,
     /// An application payload that was sent before.
-    earlier_payload: std::sync::Mutex<Option<Payload>>,
+    earlier_payload: parking_lot::Mutex<Option<Payload>>,
 }
 
 impl Lies {
@@ -195,7 +194,7 @@ impl Lies {
                 replace_own_payloads(vote, entries, |_| EntryPayload::Blank)
             }
             (Lie::Replay, Request::Append { vote, entries, .. }) => {
-                let mut earlier_payload = lock(&self.0.earlier_payload);
+                let mut earlier_payload = self.0.earlier_payload.lock();
                 replace_own_payloads(vote, entries, |payload| {
                     let replacement = earlier_payload.clone().unwrap_or_else(|| payload.clone());
                     earlier_payload.get_or_insert_with(|| payload.clone());

@@ -6,14 +6,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits::CUTS_MAX;
-use crate::sync::lock;
 
 /// The log position that had been accepted at one moment. A caller waits until it is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +141,7 @@ impl Progress {
         if current_cuts == sample.cuts {
             return Some(sample.accepted);
         }
-        let cuts = lock(&self.cuts);
+        let cuts = self.cuts.lock();
         let oldest = cuts.front().map_or(u64::MAX, |(number, _)| *number);
         if oldest > sample.cuts.saturating_add(1) {
             return None;
@@ -214,7 +214,7 @@ impl Progress {
 
     /// Records that the log is about to lose its entries from `from` on.
     pub(crate) fn cut(&self, from: u64) {
-        let mut cuts = lock(&self.cuts);
+        let mut cuts = self.cuts.lock();
         let number = self.cut_count.load(Ordering::SeqCst).saturating_add(1);
         cuts.push_back((number, from));
         if cuts.len() > CUTS_MAX {

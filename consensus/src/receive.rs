@@ -5,12 +5,13 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use parking_lot::Mutex;
 
 use crate::allowance::RateLimit;
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
@@ -20,7 +21,6 @@ use crate::progress::Progress;
 use crate::settings::is_vital;
 use crate::snapshot::{SnapshotGuard, SnapshotRefused};
 use crate::storage::{Storage, WriteKind};
-use crate::sync::lock;
 use crate::tail::memory_size;
 use crate::takeover::IncomingSnapshot;
 use crate::types::{Entry, EntryPayload, LogId, NOBODY, Raft, TypeConfig, Vote, log_id, term_of};
@@ -351,7 +351,7 @@ impl Receiver {
     /// Returns whether the rate limit lets `from` replace this member's vote with `vote`. Each vote is counted only
     /// once, because until it is on disk here, each of its frames seems to replace the current vote.
     fn may_replace_vote(&self, from: u64, vote: Vote) -> bool {
-        let mut counted_votes = lock(&self.counted_votes);
+        let mut counted_votes = self.counted_votes.lock();
         let allowed = counted_votes.get(&from) == Some(&vote) || self.may_raise_term(from);
         if allowed {
             counted_votes.insert(from, vote);

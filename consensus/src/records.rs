@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::StoreFault;
 use crate::known::RecordCache;
 use crate::limits::{NAME_BYTES_MAX, RECORD_BYTES_MAX, RECORD_KEY_BYTES_MAX};
-use crate::sync::lock;
 
 /// A record and its key.
 pub type Record = (Vec<u8>, Bytes);
@@ -124,7 +123,7 @@ impl<'a> Overlay<'a> {
         if let Some(fault) = self.oversized {
             return Err(fault);
         }
-        let mut cache = self.cache.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.into_inner();
         for (key, value) in &self.changes.records {
             cache.put(key.clone(), value.clone());
         }
@@ -143,7 +142,7 @@ impl View for Overlay<'_> {
         match self.changes.records.get(key) {
             Some(changed) => Ok(changed.clone()),
             None => {
-                let mut cache = lock(&self.cache);
+                let mut cache = self.cache.lock();
                 if let Some(cached) = cache.get(key) {
                     return Ok(cached);
                 }

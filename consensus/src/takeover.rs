@@ -10,7 +10,6 @@ use crate::receive::{LeaderProgress, Receiver, check_leader};
 use crate::records::Record;
 use crate::snapshot::{SnapshotData, SnapshotMeta, SnapshotRefused, Source, StateRoot};
 use crate::storage::{Staging, StoreFault, WriteKind};
-use crate::sync::lock;
 use crate::types::{LogId, RaftSnapshot, Vote, log_id, term_of};
 
 /// How long a received snapshot waits for confirmation that the other members' logs agree with the state that it
@@ -63,7 +62,7 @@ impl Receiver {
         }
         if let Err(refused) = self.check_offer(&meta, evidence) {
             tracing::warn!(from, %refused, "an offered snapshot was refused");
-            *lock(&self.last_refusal) = Some(refused);
+            *self.last_refusal.lock() = Some(refused);
             return Err(Refusal::Snapshot);
         }
         let writable = self.store.writable(WriteKind::Replicated);
@@ -243,7 +242,7 @@ impl Receiver {
 
     fn refuse(&self, refused: SnapshotRefused) -> Refusal {
         tracing::warn!(%refused, "a received snapshot was refused");
-        *lock(&self.last_refusal) = Some(refused);
+        *self.last_refusal.lock() = Some(refused);
         Refusal::Snapshot
     }
 }

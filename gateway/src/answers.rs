@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::messages::{LIST_MARK, LeaseId, LeaseResponse, Listing, Login};
 use crate::records::told;
 use crate::roles::{Role, RoleName, parse, path_of};
-use crate::{is_outage, line, lock};
+use crate::{is_outage, line};
 
 /// The allowed length of a password. The program chooses the password, and must not open the account to others with a
 /// weak one.
@@ -68,7 +68,7 @@ impl Gateway {
             Err(error) if error.code != Code::Local => return Err(error.clone()),
             Err(error) => Some(format!("cannot make leases of {}: {}", lease_id.role, line(error))),
         };
-        let mut report = lock(&served.last_seen);
+        let mut report = served.last_seen.lock();
         report.note_role(&lease_id.role.role, problem.clone());
         let account = created?.account;
         report.begun += 1;
@@ -90,12 +90,12 @@ impl Gateway {
             }
             Err(error) if !is_outage(&error) => {
                 // A later outage must not bring back a role that was removed or cannot be read.
-                lock(&self.role_ttls).remove(&lease_id.role);
+                self.role_ttls.lock().remove(&lease_id.role);
                 return Err(error);
             }
             // During an outage, the program cannot get a new voucher either.
             Err(error) => {
-                let last_ttl_s = lock(&self.role_ttls).get(&lease_id.role).copied();
+                let last_ttl_s = self.role_ttls.lock().get(&lease_id.role).copied();
                 last_ttl_s
                     .and_then(|term_s| ttl_during_outage(term_s, self.age_s(&vouched)))
                     .ok_or(error)?
@@ -142,7 +142,7 @@ impl Gateway {
                 Box::pin(lender.list())
             })
             .await;
-        let mut report = lock(&served.last_seen);
+        let mut report = served.last_seen.lock();
         report.note(accounts);
         Ok(report.listing())
     }
@@ -163,7 +163,7 @@ impl Gateway {
     }
 
     fn served(&self, database: &str) -> Result<Arc<ServedDatabase>, Error> {
-        let served = lock(&self.databases)
+        let served = self.databases.lock()
             .get(database)
             .map(|(served, _)| Arc::clone(served));
         served.ok_or_else(|| {
@@ -188,7 +188,7 @@ impl Gateway {
             .map_err(timed_out)??;
         let mut role: Role = parse(&path, &opened)?;
         role.for_s = role.for_s.clamp(TTL_S_MIN, TTL_S_MAX);
-        lock(&self.role_ttls).insert(name.clone(), role.for_s);
+        self.role_ttls.lock().insert(name.clone(), role.for_s);
         Ok(role)
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{DATABASES, Database, ROTATIONS, find, rotation_path};
 use symbolon_client::{ChangeKind, Client, Code, Error, Identity, v1};
@@ -18,7 +19,7 @@ use crate::limits::{HOURLY, REFRESH_EVERY, RETRY_EVERY, SWEEP_EVERY};
 use crate::records::{Cluster, failed};
 use crate::roles::{Contact, LEASES, RoleName, enter, path_of};
 use crate::sweep::sweep;
-use crate::{Tell, http, is_refusal, line, lock, metrics, overdue, rotations};
+use crate::{Tell, http, is_refusal, line, metrics, overdue, rotations};
 
 /// How long before its registration expires a gateway starts to warn, in milliseconds.
 const EXPIRY_WARNING_MS: u64 = 30 * 86_400_000;
@@ -79,7 +80,7 @@ pub async fn serve(
         reported: Mutex::default(),
     });
     gateway.refresh(&mut BTreeSet::new()).await?;
-    if lock(&gateway.databases).is_empty() {
+    if gateway.databases.lock().is_empty() {
         tell(&format!(
             "{0} has no database yet: symbolon database add … --gateway {0}",
             gateway.contact.name
@@ -89,7 +90,7 @@ pub async fn serve(
         (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
     let changed = |path: &str| match path.starts_with(ROTATIONS) {
         // Only a new rotation matters, because the gateway's own work changes the existing records.
-        true if lock(&known_rotations).insert(path.to_owned()) => rotation_added.notify_one(),
+        true if known_rotations.lock().insert(path.to_owned()) => rotation_added.notify_one(),
         true => {}
         false => records_changed.notify_one(),
     };
@@ -105,16 +106,16 @@ pub async fn serve(
 impl Gateway {
     /// Returns the cluster's time, in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (log_time_ms, received_at) = *lock(&self.clock);
+        let (log_time_ms, received_at) = *self.clock.lock();
         log_time_ms.saturating_add(u64::try_from(received_at.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Synchronizes the clock with log time, unless that was done recently. Call this only after the cluster has
     /// answered, because log time stops without a quorum.
     pub(crate) async fn sync_clock(&self) {
-        if lock(&self.clock).1.elapsed() > SWEEP_EVERY {
+        if self.clock.lock().1.elapsed() > SWEEP_EVERY {
             let log_time_ms = self.cluster.client.ask_the_time().await;
-            *lock(&self.clock) = (log_time_ms, Instant::now());
+            *self.clock.lock() = (log_time_ms, Instant::now());
         }
     }
 
@@ -131,7 +132,7 @@ impl Gateway {
     pub(crate) async fn report(&self, topic: &str, warning: Option<String>) {
         let name = &self.contact.name;
         let warning = warning.map(|warning| format!("the gateway {name} {warning}"));
-        let before = lock(&self.reported).get(topic).cloned();
+        let before = self.reported.lock().get(topic).cloned();
         match (&before, &warning) {
             (Some((previous, at)), _) if *previous == warning && at.elapsed() < HOURLY => return,
             (_, Some(warning)) => (self.tell)(&format!("warning: {warning}")),
@@ -149,7 +150,7 @@ impl Gateway {
             self.warn("symbolon status cannot be updated", error);
         }
         if result.err().is_none_or(|error| is_refusal(&error)) {
-            lock(&self.reported).insert(topic.to_owned(), (warning, Instant::now()));
+            self.reported.lock().insert(topic.to_owned(), (warning, Instant::now()));
         }
     }
 
@@ -188,7 +189,7 @@ impl Gateway {
             }
             last_error_code = failure.map(|error| error.code);
             if matches!(last_error_code, Some(Code::Denied | Code::UnknownKey)) {
-                lock(&self.databases).clear();
+                self.databases.lock().clear();
             }
         }
     }
@@ -207,7 +208,7 @@ impl Gateway {
             }
             names.insert(name.to_owned());
         }
-        lock(&self.databases).retain(|name, _| names.contains(name));
+        self.databases.lock().retain(|name, _| names.contains(name));
         let keys: BTreeSet<String> = live
             .iter()
             .flat_map(|principal| &principal.keys)
@@ -222,7 +223,7 @@ impl Gateway {
                 continue;
             }
             match enter(&self.cluster, path, &self.contact, &keys, entered).await {
-                Ok(Some(for_s)) => lock(&self.role_ttls).extend(path.parse().ok().map(|role| (role, for_s))),
+                Ok(Some(for_s)) => self.role_ttls.lock().extend(path.parse().ok().map(|role| (role, for_s))),
                 Ok(None) => {}
                 Err(error) => self.warn(&format!("programs do not find this gateway through {path}"), &error),
             }
@@ -240,7 +241,7 @@ impl Gateway {
     }
 
     fn serve_database(self: &Arc<Self>, name: &str, version: u64, record: Database) {
-        let mut databases = lock(&self.databases);
+        let mut databases = self.databases.lock();
         if let Some((served, _)) = databases.get(name) {
             return served.update(version, record);
         }
@@ -265,8 +266,8 @@ impl Gateway {
             let pause =
                 match rotations::run_due(&self.cluster.client, programs, overdue::RotationScope::Some, &tell).await {
                     Ok(all) => {
-                        *lock(known_rotations) = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
-                        *lock(&self.rotation_metrics) = metrics::of_rotations(&all, self.now_ms());
+                        *known_rotations.lock() = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
+                        *self.rotation_metrics.lock() = metrics::of_rotations(&all, self.now_ms());
                         HOURLY.mul_f64(rand::random_range(0.9..1.0))
                     }
                     Err(error) => {
@@ -275,7 +276,7 @@ impl Gateway {
                     }
                 };
             // A run reads all records. With this pause, one run handles many new rotations when a script adds hundreds.
-            let min_pause = Duration::from_millis(500 * lock(known_rotations).len() as u64);
+            let min_pause = Duration::from_millis(500 * known_rotations.lock().len() as u64);
             let news = async {
                 sleep(min_pause).await;
                 rotation_added.notified().await;

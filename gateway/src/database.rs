@@ -2,9 +2,10 @@
 //! block another.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use symbolon_accounts::AccountError;
 use symbolon_accounts::lease::{Account, Id, LeaseSession};
 use symbolon_accounts::records::Database;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::limits::{IDLE_MAX, RETRY_EVERY, ROLE_PROBLEM_REPORTED_FOR, SESSIONS_MAX};
 use crate::messages::{Listed, Listing};
 use crate::records::told;
-use crate::{line, lock};
+use crate::line;
 
 pub(crate) struct ServedDatabase {
     pub(crate) name: String,
@@ -53,21 +54,21 @@ impl ServedDatabase {
     /// Switches to another version of the record. Idle sessions are closed, because only new sessions have the
     /// privileges that came with it.
     pub(crate) fn update(&self, version: u64, record: Database) {
-        let mut login = lock(&self.login);
+        let mut login = self.login.lock();
         if login.version != version {
             *login = CurrentRecord {
                 version,
                 record: Arc::new(record),
                 login_failure: None,
             };
-            lock(&self.idle).clear();
+            self.idle.lock().clear();
             // `database add` has run again, which is the remedy for missing privileges.
-            lock(&self.last_seen).role_problems.clear();
+            self.last_seen.lock().role_problems.clear();
         }
     }
 
     pub(crate) fn record(&self) -> Arc<Database> {
-        Arc::clone(&lock(&self.login).record)
+        Arc::clone(&self.login.lock().record)
     }
 
     /// Waits for a free session and runs `call` in it. Fails when the deadline `until` passes.
@@ -99,7 +100,7 @@ impl ServedDatabase {
             )
             .next("check that server")
         };
-        let version = lock(&self.login).version;
+        let version = self.login.lock().version;
         let mut pooled = self.take_idle();
         loop {
             let is_new = pooled.is_none();
@@ -121,8 +122,8 @@ impl ServedDatabase {
                 // The server may have restarted since the session's last use.
                 Err(error) if !error.is_final() && !is_new => {}
                 result => {
-                    if lock(&self.login).version == version {
-                        lock(&self.idle).push((Instant::now(), lender));
+                    if self.login.lock().version == version {
+                        self.idle.lock().push((Instant::now(), lender));
                     }
                     return result.map_err(told);
                 }
@@ -131,13 +132,13 @@ impl ServedDatabase {
     }
 
     fn take_idle(&self) -> Option<LeaseSession> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
         idle.pop().map(|(_, lender)| lender)
     }
 
     async fn log_in(&self) -> Result<LeaseSession, AccountError> {
-        let login_failure = lock(&self.login).login_failure.clone();
+        let login_failure = self.login.lock().login_failure.clone();
         if let Some((_, trouble)) = login_failure.filter(|(since, _)| since.elapsed() < RETRY_EVERY) {
             return Err(trouble);
         }
@@ -145,7 +146,7 @@ impl ServedDatabase {
         LeaseSession::log_in(&self.name, &record, &record.address)
             .await
             .inspect_err(|error| {
-                let mut login = lock(&self.login);
+                let mut login = self.login.lock();
                 if error.is_manager_login_rejected() && Arc::ptr_eq(&login.record, &record) {
                     login.login_failure = Some((Instant::now(), error.clone()));
                 }

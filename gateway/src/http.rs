@@ -28,7 +28,7 @@ use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, RESPONSE_TIMEOUT};
 use crate::messages::{
     ErrorResponse, HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, TOKEN_HEADER,
 };
-use crate::{lock, metrics};
+use crate::metrics;
 
 const JSON: &str = "application/json";
 
@@ -120,7 +120,7 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
         .to_bytes();
     let lease_request = serde_json::from_slice::<LeaseRequest<Password>>(&body).ok();
     Ok(match (head.method.as_str(), head.uri.path(), lease_request) {
-        ("GET", HEALTH_PATH, _) => json!(Vec::from_iter(lock(&gateway.databases).keys())),
+        ("GET", HEALTH_PATH, _) => json!(Vec::from_iter(gateway.databases.lock().keys())),
         ("LIST", path, _) => {
             let database = path
                 .strip_prefix(LOOKUP_PATH)

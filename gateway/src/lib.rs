@@ -25,8 +25,6 @@ pub mod roles;
 pub mod rotations;
 mod sweep;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use symbolon_client::{Code, Error};
 
 /// A callback that prints one line for the user. The line may quote a server.
@@ -55,9 +53,4 @@ fn line(error: &Error) -> String {
         Some(next) => format!("{} ({next})", error.in_one_line()),
         None => error.in_one_line(),
     }
-}
-
-/// Locks a mutex whose holders do not panic half-way.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,7 +6,6 @@ use symbolon_accounts::records::Rotation;
 use symbolon_wire::path::Path;
 
 use crate::daemon::Gateway;
-use crate::lock;
 use crate::messages::Listed;
 
 /// The maximum number of accounts that cannot be dropped and get a metric of their own, for each database.
@@ -68,8 +67,8 @@ pub fn of_rotations(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
 
 pub(crate) fn of_gateway(gateway: &Gateway) -> String {
     let [mut up, mut begun, mut states, mut stuck] = [const { Vec::new() }; 4];
-    for (name, (served, _)) in &*lock(&gateway.databases) {
-        let database_report = lock(&served.last_seen);
+    for (name, (served, _)) in &*gateway.databases.lock() {
+        let database_report = served.last_seen.lock();
         let (database, leases) = (("database", name.as_str()), database_report.listing().leases);
         up.push((labels(&[database]), u64::from(database_report.list_error.is_none())));
         begun.push((labels(&[database]), database_report.begun));
@@ -91,7 +90,7 @@ pub(crate) fn of_gateway(gateway: &Gateway) -> String {
         });
         stuck.extend(named.take(STUCK_ACCOUNTS_LISTED_MAX).map(|labels| (labels, 1)));
     }
-    let mut text = lock(&gateway.rotation_metrics).clone();
+    let mut text = gateway.rotation_metrics.lock().clone();
     append_metric(
         &mut text,
         "database_up",

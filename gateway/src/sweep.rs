@@ -16,7 +16,7 @@ use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
 use crate::limits::{ACCOUNT_RETENTION_S, DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY};
 use crate::roles::path_of;
-use crate::{line, lock};
+use crate::line;
 
 /// Sweeps one database forever. Dropping accounts can take long, so it runs concurrently with locking them, which is
 /// urgent.
@@ -33,12 +33,12 @@ pub(crate) async fn sweep(gateway: Arc<Gateway>, served: Arc<ServedDatabase>) ->
     let slow = async {
         loop {
             swept.notified().await;
-            if lock(&served.last_seen).list_error.is_none() {
+            if served.last_seen.lock().list_error.is_none() {
                 let cleared = clear_replicas(&served).await;
-                lock(&served.last_seen).replicas = cleared.as_ref().err().map(line);
+                served.last_seen.lock().replicas = cleared.as_ref().err().map(line);
                 remove(&served).await;
             }
-            let warning = lock(&served.last_seen).warning(&served.name);
+            let warning = served.last_seen.lock().warning(&served.name);
             gateway.report(&served.name, warning).await;
         }
     };
@@ -52,7 +52,7 @@ async fn lock_expired(gateway: &Gateway, served: &ServedDatabase, incomplete: &m
         .run_unqueued(started + DATABASE_TIMEOUT, &(), |lender, ()| Box::pin(lender.list()))
         .await;
     let mut open = listing.clone().unwrap_or_default();
-    lock(&served.last_seen).note(listing);
+    served.last_seen.lock().note(listing);
     open.retain(|account| account.closed_for_s().is_none());
     let (over, held): (Vec<_>, Vec<_>) = open
         .into_iter()
@@ -80,7 +80,7 @@ async fn end(served: &ServedDatabase, id: &Id) {
             Box::pin(lender.end(id, None))
         })
         .await;
-    lock(&served.last_seen).record_outcome(id, &result);
+    served.last_seen.lock().record_outcome(id, &result);
 }
 
 /// Returns the accounts whose holder is suspended, removed or expired, or has another key. Jobs are skipped, because
@@ -120,7 +120,7 @@ async fn clear_replicas(served: &ServedDatabase) -> Result<(), Error> {
             Box::pin(lender.mirror())
         })
         .await;
-    if lock(&served.last_seen).accounts.is_empty() {
+    if served.last_seen.lock().accounts.is_empty() {
         return result;
     }
     let record = served.record();
@@ -149,7 +149,7 @@ async fn clear_replicas(served: &ServedDatabase) -> Result<(), Error> {
 /// Drops accounts until the next sweep is due. Accounts that failed before come last, starting with the oldest failure.
 async fn remove(served: &ServedDatabase) {
     let mut due: Vec<(Option<Instant>, u32, Id)> = {
-        let database_report = lock(&served.last_seen);
+        let database_report = served.last_seen.lock();
         let old = database_report
             .accounts
             .iter()
@@ -176,6 +176,6 @@ async fn remove(served: &ServedDatabase) {
                 Box::pin(lender.remove(id, ACCOUNT_RETENTION_S))
             })
             .await;
-        lock(&served.last_seen).record_outcome(id, &result);
+        served.last_seen.lock().record_outcome(id, &result);
     }
 }

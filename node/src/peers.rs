@@ -15,7 +15,7 @@ use symbolon_crypto::secret::SecretBytes;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_custody::admission::BootId;
 use symbolon_node_core::fences::Fences;
-use symbolon_node_core::{PeerError, lock, peer_requests};
+use symbolon_node_core::{PeerError, peer_requests};
 use symbolon_quic::exchange;
 use symbolon_state::check_boot;
 use symbolon_wire::frame::{decode, server_name};
@@ -63,17 +63,17 @@ pub(crate) struct Peers {
     /// Receives the newer boot statements with which other nodes reject this boot.
     refused: mpsc::UnboundedSender<v1::BootKeys>,
     /// The reason why another node rejects every boot of this node.
-    refusal: std::sync::Mutex<Option<String>>,
+    refusal: parking_lot::Mutex<Option<String>>,
     /// The steps to a later roster that another node has sent.
-    shown: std::sync::Mutex<Vec<v1::RosterStep>>,
+    shown: parking_lot::Mutex<Vec<v1::RosterStep>>,
     /// The source address of each node's last connection. A node listens there too, because it has only one socket.
-    came_from: std::sync::Mutex<BTreeMap<u16, SocketAddr>>,
+    came_from: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
     /// The nodes that answer only at an address other than the roster's.
-    moved: std::sync::Mutex<BTreeMap<u16, SocketAddr>>,
+    moved: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
     /// Additional hosts to try for nodes that may have moved.
     fallback_hosts: Vec<String>,
     /// The source addresses of connections that claimed to be from a node that the roster does not name.
-    unknown_peers: std::sync::Mutex<BTreeSet<SocketAddr>>,
+    unknown_peers: parking_lot::Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Peers {
@@ -106,30 +106,30 @@ impl Peers {
             roster,
             fences,
             refused,
-            refusal: std::sync::Mutex::default(),
-            shown: std::sync::Mutex::default(),
-            came_from: std::sync::Mutex::default(),
-            moved: std::sync::Mutex::default(),
+            refusal: parking_lot::Mutex::default(),
+            shown: parking_lot::Mutex::default(),
+            came_from: parking_lot::Mutex::default(),
+            moved: parking_lot::Mutex::default(),
             fallback_hosts,
-            unknown_peers: std::sync::Mutex::default(),
+            unknown_peers: parking_lot::Mutex::default(),
         };
         (peers, refusals)
     }
 
     /// Records the source address of a node that has proved its identity.
     pub(crate) fn came_from(&self, node: u16, address: SocketAddr) {
-        lock(&self.came_from).insert(node, address);
+        self.came_from.lock().insert(node, address);
     }
 
     /// Records a possible address of a node whose boot cannot be verified. It may have moved under a roster that this
     /// node has missed.
     pub(crate) fn may_be_at(&self, node: u16, address: SocketAddr) {
-        lock(&self.came_from).entry(node).or_insert(address);
+        self.came_from.lock().entry(node).or_insert(address);
     }
 
     /// Remembers the address of an unknown node: it may have joined under a roster that this node has missed.
     pub(crate) fn note_unknown_peer(&self, address: SocketAddr) {
-        let mut unknown_peers = lock(&self.unknown_peers);
+        let mut unknown_peers = self.unknown_peers.lock();
         if unknown_peers.len() < UNKNOWN_PEERS_MAX {
             unknown_peers.insert(address);
         }
@@ -137,12 +137,12 @@ impl Peers {
 
     /// Returns the addresses of unknown nodes since the last call.
     pub(crate) fn take_unknown_peers(&self) -> BTreeSet<SocketAddr> {
-        std::mem::take(&mut lock(&self.unknown_peers))
+        std::mem::take(&mut self.unknown_peers.lock())
     }
 
     /// Passes steps to a later roster on to the member, which verifies them.
     pub(crate) fn show_rosters(&self, steps: Vec<v1::RosterStep>) {
-        *lock(&self.shown) = steps;
+        *self.shown.lock() = steps;
     }
 
     async fn connection(&self, node: u16) -> Option<Connection> {
@@ -183,11 +183,11 @@ impl Peers {
                 None
             }
             Some(peer_response::Result::Rosters(shown)) => {
-                *lock(&self.shown) = shown.steps;
+                *self.shown.lock() = shown.steps;
                 None
             }
             Some(peer_response::Result::Error(refused)) => {
-                *lock(&self.refusal) = Some(refused.message);
+                *self.refusal.lock() = Some(refused.message);
                 None
             }
             _ => Some(connection),
@@ -200,7 +200,7 @@ impl Peers {
     async fn dial(&self, node: u16, peer: &Peer) -> Option<Connection> {
         let (mut addresses, mut failures) = (Vec::new(), vec!["it has no address".to_owned()]);
         let listed = resolve(&peer.address, &mut addresses, &mut failures).await;
-        addresses.extend(lock(&self.came_from).get(&node).copied());
+        addresses.extend(self.came_from.lock().get(&node).copied());
         for host in &self.fallback_hosts {
             resolve(host, &mut addresses, &mut failures).await;
         }
@@ -224,7 +224,7 @@ impl Peers {
         while let Some((place, connected)) = dialling.next().await {
             match connected {
                 Ok(connection) => {
-                    let mut moved = lock(&self.moved);
+                    let mut moved = self.moved.lock();
                     match addresses.get(place).filter(|_| place >= listed) {
                         Some(address) => moved.insert(node, *address),
                         None => moved.remove(&node),
@@ -265,7 +265,7 @@ impl Peers {
             // This node may have missed a roster change. The steps to it can be verified, whichever boot sends them.
             let answer = send_request(connection, self.introduction.clone()).await;
             if let Some(peer_response::Result::Rosters(shown)) = answer.and_then(|answer| answer.result) {
-                *lock(&self.shown) = shown.steps;
+                *self.shown.lock() = shown.steps;
             }
             return false;
         }
@@ -402,15 +402,15 @@ impl symbolon_node_core::Peers for Peers {
     }
 
     fn refusal(&self) -> Option<String> {
-        lock(&self.refusal).clone()
+        self.refusal.lock().clone()
     }
 
     fn rosters_shown(&self) -> Vec<v1::RosterStep> {
-        std::mem::take(&mut lock(&self.shown))
+        std::mem::take(&mut self.shown.lock())
     }
 
     fn moved(&self) -> BTreeMap<u16, SocketAddr> {
-        lock(&self.moved).clone()
+        self.moved.lock().clone()
     }
 }
 

@@ -15,12 +15,13 @@ use crate::key_file::{Drawn, KeyFile, Quorum};
 use crate::server;
 use crate::token::{Token, TokenError, random_secret, rng};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use quinn::Connection;
 use record::{action_entry, refused};
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::RateLimit;
 use symbolon_crypto::provider::AwsLc;
@@ -29,7 +30,7 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_crypto::unseal::{NodePoint, Part, combine};
 use symbolon_crypto::{Hash, own};
 use symbolon_http::places::Admitted;
-use symbolon_node_core::{PendingAuditEntries, UnsealKeys, error, lock};
+use symbolon_node_core::{PendingAuditEntries, UnsealKeys, error};
 use symbolon_store::free_bytes;
 use symbolon_wire::frame::{CLOSED_NO_OPERATOR, NO_ROOM};
 use symbolon_wire::ids::ClusterId;
@@ -312,7 +313,7 @@ impl Unsealing {
 
     /// Sets the rosters that are served to clients from now on.
     pub(crate) fn show(&self, rosters: &Arc<Rosters>) {
-        *lock(&self.rosters) = Some(Arc::clone(rosters));
+        *self.rosters.lock() = Some(Arc::clone(rosters));
     }
 
     /// Returns the response to a request for the roster chain, or `None` for any other request.
@@ -321,7 +322,7 @@ impl Unsealing {
         let Some(v1::request::Kind::Rosters(query)) = request.kind else {
             return None;
         };
-        let known = lock(&self.rosters).clone()?;
+        let known = self.rosters.lock().clone()?;
         let reply = v1::RostersReply {
             steps: known.steps_after(query.after).to_vec(),
             successor: None,
@@ -654,7 +655,7 @@ impl Unsealing {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        lock(&self.inner)
+        self.inner.lock()
     }
 }
 

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use symbolon_client::{Identity, IdentityError};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
@@ -27,7 +28,7 @@ pub fn guards(path: &Path) -> bool {
 
 /// Loads an identity, and asks for its passphrase if it has one.
 pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Result<Arc<Identity>, Error> {
-    let mut unlocked = UNLOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut unlocked = UNLOCKED.lock();
     if let Some(cached) = unlocked.get(path) {
         return Ok(Arc::clone(cached));
     }

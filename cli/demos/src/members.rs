@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::output::grouped;
 use symbolon_cli_common::settings::write_context;
@@ -269,7 +270,6 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
             match watch.next().await {
                 Ok(change) => recorder
                     .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
                     .extend(change.versions),
                 Err(error) => return error,
             }
@@ -294,7 +294,7 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
         stats.operations += 2;
     }
     let all_seen = async {
-        while seen.lock().unwrap_or_else(PoisonError::into_inner).last() != Some(&last) && !watching.is_finished() {
+        while seen.lock().last() != Some(&last) && !watching.is_finished() {
             sleep(Duration::from_millis(50)).await;
         }
     };
@@ -306,7 +306,6 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
     watching.abort();
     let seen: BTreeSet<u64> = seen
         .lock()
-        .unwrap_or_else(PoisonError::into_inner)
         .iter()
         .copied()
         .collect();

@@ -1,8 +1,8 @@
 //! Blocks the tools of a server that are new or have changed since the user reviewed them.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::counted;
@@ -45,7 +45,7 @@ impl Pins {
 
     /// Succeeds if the user has reviewed the tool's current definition. Otherwise returns the reason why it is blocked.
     pub(super) fn check(&self, tool: &str) -> Result<(), String> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !self.review || (!state.is_first_list && state.tools.is_reviewed(tool)) {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl Pins {
     /// Filters one page of the server's tool list for the client. Changed tools stay in the list, without their new
     /// description, so that the agent can tell the user what to do.
     pub(super) fn open(&self, page: Vec<Value>, is_last: bool) -> Vec<Value> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         self.reload(&mut state);
         let before = state.tools.clone();
         let mut visible = Vec::new();

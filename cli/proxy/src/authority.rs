@@ -1,9 +1,10 @@
 //! The certificate authority of one run, with which the proxy terminates TLS in place of the APIs.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, NameConstraints,
@@ -85,7 +86,7 @@ impl Authority {
     /// # Errors
     /// Fails if no certificate can be generated for the host.
     pub fn server_config_for(&self, host: &Host) -> Result<Arc<ServerConfig>, NoCertificate> {
-        let mut server_configs = self.server_configs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut server_configs = self.server_configs.lock();
         if let Some(config) = server_configs.get(host) {
             return Ok(Arc::clone(config));
         }

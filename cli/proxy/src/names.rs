@@ -2,8 +2,8 @@
 //! which the proxy later knows the requested host. No query leaves the machine.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 
 use crate::host::Host;
@@ -29,14 +29,14 @@ impl FakeDns {
             IpAddr::V4(address) => u32::from(address).checked_sub(FIRST_ADDRESS),
             IpAddr::V6(_) => None,
         };
-        let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.0.lock();
         let known = known.and_then(|number| names.get(usize::try_from(number).ok()?).cloned());
         known.or_else(|| address.to_string().parse().ok())
     }
 
     /// Returns the address of a host, and assigns one if necessary. Returns `None` if no address is left.
     fn address(&self, host: Host) -> Option<Ipv4Addr> {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.0.lock();
         let number = match names.iter().position(|known| *known == host) {
             Some(number) => number,
             None if names.len() < DNS_NAMES_MAX => {

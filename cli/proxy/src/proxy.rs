@@ -4,10 +4,11 @@ use std::collections::HashSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use rand::distr::{Alphanumeric, SampleString};
 use symbolon_crypto::secret::SecretBytes;
 use thiserror::Error;
@@ -148,7 +149,7 @@ impl Proxy {
             any.into_iter()
                 .map(|listener| tokio::spawn(listeners::intercept(listener, shared(), Arc::clone(&names)))),
         );
-        let mut accept_tasks = self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accept_tasks = self.accept_tasks.lock();
         accept_tasks.drain(..).for_each(|task| task.abort());
         accept_tasks.extend(tasks);
     }
@@ -186,7 +187,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        let accept_tasks = self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let accept_tasks = self.accept_tasks.lock();
         accept_tasks.iter().for_each(JoinHandle::abort);
         for bound in &self.shared.bound {
             bound.withdraw();

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
@@ -15,6 +15,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
@@ -106,7 +107,7 @@ impl Trial {
     /// Returns all requests received so far.
     #[must_use]
     pub fn seen(&self) -> Vec<ReceivedRequest> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.seen.lock().clone()
     }
 }
 
@@ -178,7 +179,6 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
     };
     api.seen
         .lock()
-        .unwrap_or_else(PoisonError::into_inner)
         .push(ReceivedRequest { path, with_key });
     let mut response = Response::new(body);
     *response.status_mut() = status;

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
@@ -16,6 +16,7 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -292,7 +293,7 @@ impl Connector {
         let name = ServerName::try_from(target.host.as_str().to_owned());
         let name = name.map_err(|error| unreachable(io::Error::other(error)))?;
         let stream = self.upstream.connect(&target).await?;
-        let plain = || self.plain.lock().unwrap_or_else(PoisonError::into_inner);
+        let plain = || self.plain.lock();
         // What stays on this machine needs no encryption.
         let is_local = stream.peer_addr().is_ok_and(|peer| peer.ip().is_loopback());
         if is_local && plain().contains(&target) {

@@ -6,8 +6,9 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, file, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::home;

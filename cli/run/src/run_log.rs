@@ -10,8 +10,8 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, file, local, usage};
 use symbolon_cli_common::limits::RUNS_KEPT;
@@ -154,7 +154,6 @@ impl Log {
     pub(crate) fn has_used(&self, api: &str) -> bool {
         self.used_apis
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .contains(api)
     }
 
@@ -162,7 +161,7 @@ impl Log {
         let Some(file) = &self.file else { return Ok(()) };
         let mut text = serde_json::to_vec(line)?;
         text.push(b'\n');
-        file.lock().unwrap_or_else(PoisonError::into_inner).write_all(&text)
+        file.lock().write_all(&text)
     }
 
     /// Shows the user a message, once for each subject.
@@ -170,7 +169,6 @@ impl Log {
         if self
             .shown_subjects
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .insert(subject)
         {
             tell(text);
@@ -182,7 +180,7 @@ impl Journal for Log {
     fn asked(&self, request: &RequestStart<'_>) -> io::Result<()> {
         let time_ms = now_ms().map_err(|error| io::Error::other(error.to_string()))?;
         if let Some(api) = request.service {
-            let mut used_apis = self.used_apis.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut used_apis = self.used_apis.lock();
             if !used_apis.contains(api) {
                 used_apis.insert(api.to_owned());
             }

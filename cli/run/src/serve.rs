@@ -2,8 +2,9 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use symbolon_cli_common::limits::QUIET;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -25,7 +26,7 @@ pub(super) async fn serve(listener: TcpListener, port: u16, sockets: Arc<Mutex<S
 }
 
 async fn forward_connection(mut client: TcpStream, port: u16, sockets: Arc<Mutex<SocketFactory>>) -> io::Result<()> {
-    let socket = spawn_blocking(move || sockets.lock().unwrap_or_else(PoisonError::into_inner).new_socket()).await??;
+    let socket = spawn_blocking(move || sockets.lock().new_socket()).await??;
     socket.set_nonblocking(true)?;
     let mut server = TcpSocket::from_std_stream(socket)
         .connect((Ipv4Addr::LOCALHOST, port).into())

@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use nix::fcntl::OFlag;
+use parking_lot::Mutex;
 use symbolon_proxy::forms::Place;
 use symbolon_settings::text;
 use walkdir::{DirEntry, WalkDir};
@@ -97,7 +97,6 @@ pub(super) fn read(
         if entry.file_name() == ".git" {
             repositories
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .extend(path.parent().map(Path::to_owned));
             if entry.file_type().is_dir() {
                 read_file(&path.join("config"), Place::Logins, BYTES_MAX, findings);
@@ -120,7 +119,7 @@ pub(super) fn read(
                 .filter_entry(should_enter),
         );
         let work = || {
-            let entries = std::iter::from_fn(|| walk.lock().unwrap_or_else(PoisonError::into_inner).next());
+            let entries = std::iter::from_fn(|| walk.lock().next());
             for entry in entries
                 .filter_map(entry_or_warn)
                 .filter(|entry| entry.file_type().is_file() && !scanned.contains(entry.path()))
@@ -137,7 +136,7 @@ pub(super) fn read(
             .min(THREADS_MAX);
         std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     }
-    repositories.into_inner().unwrap_or_else(PoisonError::into_inner)
+    repositories.into_inner()
 }
 
 /// Returns whether a file that starts with these bytes is binary.

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use parking_lot::{Mutex, MutexGuard};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, counted, printable, say};
 use symbolon_cli_common::settings::Settings;
@@ -100,7 +100,7 @@ impl Findings {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn print_line(&self, line: &str) {

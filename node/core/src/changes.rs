@@ -2,10 +2,10 @@
 //! from the log. It is emptied at each boot and each installed snapshot. Watches are notified of that, so no change is
 //! skipped silently.
 
-use crate::member::lock;
 use crate::watchers::WatchNotifiers;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use parking_lot::Mutex;
 use symbolon_wire::Message;
 use symbolon_wire::change::Target;
 use symbolon_wire::limits::{WATCH_PAGE_BYTES_MAX, WATCH_PAGE_MAX};
@@ -59,7 +59,7 @@ impl Changes {
     pub(crate) fn store_batch(&self, changed: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
         let changed: Vec<Arc<v1::Change>> = changed.map(Arc::new).collect();
         if !changed.is_empty() {
-            let mut ring = lock(&self.ring);
+            let mut ring = self.ring.lock();
             changed.iter().for_each(|change| ring.push(Arc::clone(change)));
         }
         changed
@@ -72,7 +72,7 @@ impl Changes {
 
     /// Forgets all changes, because the changes that led to the state at `index` are unknown.
     pub(crate) fn restart(&self, index: u64) {
-        lock(&self.ring).restart(index);
+        self.ring.lock().restart(index);
     }
 
     /// Returns a receiver that signals when a snapshot has replaced the state and is published. The changes that led to
@@ -94,7 +94,7 @@ impl Changes {
 
     /// Returns the changes at `target` after log index `after` and up to `upto`, as many as fit in one response.
     pub(crate) fn page(&self, target: &Target, after: u64, upto: u64) -> Result<Page, TooFarBehind> {
-        lock(&self.ring).page(target, after, upto)
+        self.ring.lock().page(target, after, upto)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::feature_level;
 use crate::gossip::broadcast;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use crate::submit;
 use bytes::Bytes;
 use prost::Message;
@@ -48,10 +48,10 @@ pub(crate) async fn work(member: Arc<Member>) {
             time_ms,
             signature: Bytes::copy_from_slice(&signature),
         };
-        lock(&member.readings).take(tick.clone(), member.host.boot_ms());
+        member.readings.lock().take(tick.clone(), member.host.boot_ms());
         let is_leader = member.leads();
         if is_leader {
-            let ticks = lock(&member.readings).together(member.host.boot_ms());
+            let ticks = member.readings.lock().together(member.host.boot_ms());
             let payload = v1::Ticks { ticks }.encode_to_vec().into();
             if let Err(refused) = submit::propose_here(&member, Kind::Ticks.number(), payload).await {
                 tracing::warn!(why = refused.message, "clock readings were not logged");

@@ -1,10 +1,10 @@
 //! Duplicate processes that use another node's keys, such as a cloned machine. This node rejects them while the first
 //! process answers, and reports them, because somebody has copied a disk and an HSM token.
 
-use crate::member::{Member, lock};
+use crate::member::Member;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
+use parking_lot::Mutex;
 use symbolon_wire::v1;
 
 /// How long the first process may take to answer. The second one waits for this node's answer for a second.
@@ -19,7 +19,7 @@ pub(crate) struct DuplicateProcesses(Mutex<BTreeMap<u16, u64>>);
 impl DuplicateProcesses {
     /// Returns the nodes for which a duplicate process was rejected recently.
     pub(crate) fn seen(&self, now_ms: u64) -> BTreeSet<u16> {
-        let mut seen = lock(&self.0);
+        let mut seen = self.0.lock();
         seen.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REPORTED_FOR_MS);
         seen.keys().copied().collect()
     }
@@ -39,7 +39,7 @@ pub(crate) async fn is_duplicate(member: &Member, node: u16, asker: &v1::BootKey
     let probe = member.peers.answers(node, &logged.tls_key);
     let original_answers = tokio::time::timeout(ANSWER_TIMEOUT, probe).await.unwrap_or(false);
     if original_answers {
-        lock(&member.copies.0).insert(node, member.host.boot_ms());
+        member.copies.0.lock().insert(node, member.host.boot_ms());
         tracing::error!(
             node,
             "a second process with a node's keys is refused, because the first one answers: find out who copied them"

@@ -6,16 +6,16 @@
 
 use crate::audit::{CheckpointError, NodeAudit};
 use crate::machine::ViewAdapter;
-use crate::member::{Member, error, lock};
+use crate::member::{Member, error};
 use crate::own_boots;
 use crate::start::StartError;
 use crate::submit;
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 use symbolon_consensus::Durability;
 use symbolon_crypto::checkpoint::{BadCheckpoint, Checkpoint};
@@ -123,29 +123,28 @@ impl AuditWitnessState {
 
     /// Returns a description of the evidence that contradicts this node's own log, if there is any.
     pub(crate) fn fault(&self) -> Option<String> {
-        lock(&self.fault).clone()
+        self.fault.lock().clone()
     }
 
     /// Records that this node's own log does not verify.
     pub(crate) fn set_defect(&self, reason: String) {
-        *lock(&self.defect) = Some(reason);
+        *self.defect.lock() = Some(reason);
     }
 
     /// Returns the problem of this node's own log, for status: the contradiction if there is one, or else the defect.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.fault().or_else(|| lock(&self.defect).clone())
+        self.fault().or_else(|| self.defect.lock().clone())
     }
 
     /// Returns the nodes whose audit logs are forked.
     pub(crate) fn forked(&self) -> BTreeSet<u16> {
-        self.forked.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.forked.read().clone()
     }
 
     /// Returns whether the audit log of `node` is forked.
     pub(crate) fn is_forked(&self, node: u16) -> bool {
         self.forked
             .read()
-            .unwrap_or_else(PoisonError::into_inner)
             .contains(&node)
     }
 
@@ -156,7 +155,7 @@ impl AuditWitnessState {
 
     /// Records the first contradiction of this node's own log, after which the node signs no more checkpoints.
     fn contradicted(&self, what: String) {
-        let mut fault = lock(&self.fault);
+        let mut fault = self.fault.lock();
         if fault.is_none() {
             tracing::error!(
                 what,
@@ -290,7 +289,6 @@ pub(crate) async fn forked(member: &Member, node: u16) {
         .audit_witness
         .forked
         .write()
-        .unwrap_or_else(PoisonError::into_inner)
         .insert(node);
     if is_new {
         tracing::error!(node, "the audit log of a node is forked; excluded");

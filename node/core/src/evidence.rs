@@ -1,12 +1,12 @@
 //! Signed evidence from the nodes: the boot statements seen so far, and the signatures of t other nodes, without which
 //! no snapshot is accepted. The simulation uses the same code.
 
-use crate::member::lock;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use symbolon_consensus::{SnapshotGuard, SnapshotMeta, SnapshotRefused};
 use symbolon_crypto::provider::Provider;
 use symbolon_crypto::sign::{Ed25519VerifyingKey, VerifyingKey};
@@ -56,7 +56,7 @@ impl Boots {
         statement: &v1::BootKeys,
     ) -> Option<VerifiedBootStatement> {
         let known = u16::try_from(statement.node).ok().and_then(|node| {
-            let boots = lock(&self.0);
+            let boots = self.0.lock();
             let mut seen = boots.get(&node)?.iter();
             seen.find(|seen| *seen.statement == *statement).cloned()
         });
@@ -70,7 +70,7 @@ impl Boots {
             statement: Arc::new(statement.clone()),
         };
         let (counter, key) = (seen.boot.counter, &seen.boot.signing_key);
-        let mut boots = lock(&self.0);
+        let mut boots = self.0.lock();
         let statements = boots.entry(node).or_default();
         // Signatures over the same keys may differ; only the keys count.
         let same = |known: &VerifiedBootStatement| known.boot.counter == counter && known.boot.signing_key == *key;
@@ -96,7 +96,7 @@ impl Boots {
     }
 
     fn map_statements<T>(&self, node: u16, counter: u64, take: impl Fn(&VerifiedBootStatement) -> T) -> Vec<T> {
-        let boots = lock(&self.0);
+        let boots = self.0.lock();
         let seen = boots.get(&node).into_iter().flatten();
         seen.filter(|seen| seen.boot.counter == counter).map(take).collect()
     }
@@ -189,7 +189,7 @@ impl SnapshotGuard for Guard {
     }
 
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes> {
-        let evidence = lock(&self.collected).evidence(&claim(meta));
+        let evidence = self.collected.lock().evidence(&claim(meta));
         // The receiver's own signature, which it may have forgotten, does not count for it.
         let others = evidence.signatures.iter().filter(|signed| u64::from(signed.node) != to);
         if others.count() < usize::from(self.roster.threshold) {
@@ -200,6 +200,6 @@ impl SnapshotGuard for Guard {
     }
 
     fn replaceable(&self, applied: u64) -> bool {
-        lock(&self.heads).replaceable(applied)
+        self.heads.lock().replaceable(applied)
     }
 }

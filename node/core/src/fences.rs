@@ -3,11 +3,10 @@
 //! Fences are stored durably: if a boot forgot one, a clone and its original could both take part in consensus. The
 //! simulation uses the same code.
 
-use crate::member::lock;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::admission::BootId;
 use symbolon_store::{Local, LocalOp};
@@ -56,12 +55,12 @@ impl Fences {
 
     /// Returns the newest known boot of `node`.
     pub fn newest(&self, node: u16) -> Option<v1::BootKeys> {
-        lock(&self.newest).get(&node).cloned()
+        self.newest.lock().get(&node).cloned()
     }
 
     /// Returns the newest known boot of every node.
     pub(crate) fn all(&self) -> Vec<v1::BootKeys> {
-        lock(&self.newest).values().cloned().collect()
+        self.newest.lock().values().cloned().collect()
     }
 
     /// Returns a boot that supersedes `boot` of `node`, if there is one.
@@ -122,7 +121,7 @@ impl Fences {
             durability
         };
         self.local.write_from_reserve(batch, durability).await?;
-        lock(&self.newest).insert(node, statement.clone());
+        self.newest.lock().insert(node, statement.clone());
         Ok(None)
     }
 }

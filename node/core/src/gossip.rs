@@ -3,7 +3,7 @@
 
 use crate::clock_readings::is_reading_of;
 use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, pass_on};
-use crate::member::{Member, Standing, lock};
+use crate::member::{Member, Standing};
 use crate::submit;
 use crate::unseal_keys;
 use crate::vouched;
@@ -64,9 +64,9 @@ pub(crate) async fn heads(member: Arc<Member>) {
 /// Signs this node's head at the index where a snapshot is to replace its state. Returns whether it must ask the other
 /// nodes for their heads.
 fn sign_head_before_snapshot(member: &Member) -> bool {
-    let unsigned = lock(&member.heads).unsigned();
+    let unsigned = member.heads.lock().unsigned();
     let head = unsigned.and_then(|index| own_head(member, index));
-    let mut heads = lock(&member.heads);
+    let mut heads = member.heads.lock();
     if let Some(head) = head {
         heads.leave(head);
     }
@@ -116,7 +116,7 @@ fn own_head(member: &Member, index: u64) -> Option<v1::Head> {
 /// Sends this node's head and the other nodes' heads to all nodes, along with the indices at which it needs theirs.
 fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let (newest, mut contested, mut own) = {
-        let heads = lock(&member.heads);
+        let heads = member.heads.lock();
         let left = Vec::from_iter(heads.left().filter(|left| left.index != head.index).cloned());
         (heads.newest(), Vec::from_iter(heads.asks()), left)
     };
@@ -134,7 +134,7 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     });
     let announcements = own.chain(newest).collect();
     let (heads, mut boots) = pass_on(announcements);
-    let snapshots = lock(&member.snapshots).all();
+    let snapshots = member.snapshots.lock().all();
     for signer in vouched::signers(member, &snapshots) {
         if boots.len() < BOOTS_MAX && !boots.contains(&signer) {
             boots.push(signer);
@@ -179,10 +179,10 @@ fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
 /// Compares heads that arrived before this node reached their index, or that must be judged again because a node was
 /// excluded.
 fn compare(member: &Arc<Member>, applied: u64) {
-    let waiting = lock(&member.heads).waiting(applied);
+    let waiting = member.heads.lock().waiting(applied);
     for index in waiting {
         if let Ok(Some(own)) = member.consensus.chain_at(index) {
-            let finding = lock(&member.heads).compare(index, &own);
+            let finding = member.heads.lock().compare(index, &own);
             handle_finding(member, finding);
         }
     }
@@ -216,7 +216,7 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
         take_head(member, from, head, &attached_boots);
     }
     let contested = gossip.contested.get(..CONTESTED_MAX).unwrap_or(&gossip.contested);
-    lock(&member.heads).unkept(from, &gossip.unkept);
+    member.heads.lock().unkept(from, &gossip.unkept);
     if !contested.is_empty()
         && reports_heads(member)
         // Signing an answer costs less than checking a signature.
@@ -231,11 +231,11 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
         if let Some(key) = key
             && member.checks.take(from.into())
         {
-            lock(&member.snapshots).take(signed, &member.roster, &key, member.provider.as_ref());
+            member.snapshots.lock().take(signed, &member.roster, &key, member.provider.as_ref());
         }
     }
     if let Some(tick) = gossip.tick.filter(|tick| is_reading_of(member, from, tick)) {
-        lock(&member.readings).take(tick, member.host.boot_ms());
+        member.readings.lock().take(tick, member.host.boot_ms());
     }
 }
 
@@ -271,7 +271,7 @@ fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[
             .then(|| member.consensus.chain_at(index).ok().flatten())
             .flatten()
     };
-    let finding = lock(&member.heads).take(HeadAnnouncement { head, boot }, own);
+    let finding = member.heads.lock().take(HeadAnnouncement { head, boot }, own);
     handle_finding(member, finding);
 }
 
@@ -296,7 +296,7 @@ fn handle_finding(member: &Arc<Member>, finding: Finding) {
         Finding::Freeze { index, against } => freeze(member, index, &against),
     }
     // t heads agree with this node wherever it was contradicted, or no node contradicts it there any more.
-    let thawed = matches!(member.standing(), Standing::Frozen(_)) && lock(&member.heads).contested().next().is_none();
+    let thawed = matches!(member.standing(), Standing::Frozen(_)) && member.heads.lock().contested().next().is_none();
     if thawed {
         tracing::warn!("this node's log is no longer contradicted; it goes on");
         member.thaw();

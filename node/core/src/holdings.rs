@@ -6,12 +6,13 @@ use crate::fragments::{
     CheckFault, Dealt, FragmentEvent, OWN, UNPROVEN, own_key_prefix, session_of, unproven_key_prefix, version_of,
 };
 use crate::machine::ViewAdapter;
-use crate::member::{Member, Standing, lock};
+use crate::member::{Member, Standing};
 use crate::repair::{MissingFragment, RepairRun};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+use parking_lot::Mutex;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_state::records::VersionState;
 use symbolon_state::{Fault, query};
@@ -48,7 +49,7 @@ struct LatestCount {
 impl LatestCount {
     fn set(&self, found: CountInProgress) {
         self.count.store(found.count, Ordering::Relaxed);
-        *lock(&self.named) = found.named;
+        *self.named.lock() = found.named;
     }
 
     fn get(&self) -> u64 {
@@ -107,7 +108,7 @@ impl Holdings {
         let counted = if unproven { &self.unproven } else { &self.missing };
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);
-        let named = lock(&counted.named).clone();
+        let named = counted.named.lock().clone();
         let mut versions = Vec::with_capacity(named.len());
         for (id, version) in named {
             // A version that was destroyed since the count no longer needs a fragment.
@@ -136,12 +137,12 @@ impl Holdings {
 
     /// Records that a node sent wrong parts, and which node if that is known.
     pub(crate) fn blame(&self, node: Option<u16>) {
-        lock(&self.liars).insert(node.unwrap_or_default());
+        self.liars.lock().insert(node.unwrap_or_default());
     }
 
     /// Returns the nodes that sent wrong parts during a repair.
     pub(crate) fn liars(&self) -> BTreeSet<u16> {
-        lock(&self.liars).clone()
+        self.liars.lock().clone()
     }
 
     /// Requests a new count, because a fragment could not be decrypted.

@@ -2,13 +2,14 @@
 //! the log. A key is trusted while t nodes report it (`node/state/src/issuers.rs`).
 
 use crate::machine::ViewAdapter;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use crate::submit;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use symbolon_logins::keys::{self, BadKeys};
 use symbolon_state::entry::Kind;
@@ -108,7 +109,7 @@ impl IssuerKeyFetcher {
 
     /// Returns the errors of the issuers whose keys this node cannot fetch.
     pub(crate) fn faults(&self) -> Vec<v1::PlatformFault> {
-        let seen = lock(&self.seen);
+        let seen = self.seen.lock();
         let mut faults: Vec<v1::PlatformFault> = seen.values().filter_map(|seen| seen.fault.clone()).collect();
         faults.sort_unstable_by(|left, right| left.name.cmp(&right.name));
         faults
@@ -116,7 +117,7 @@ impl IssuerKeyFetcher {
 
     /// Requests an early fetch, because a token names a key of this issuer that is not trusted yet.
     pub(crate) fn request_fetch(&self, issuer: &Bytes) {
-        lock(&self.seen).entry(issuer.clone()).or_default().fetch_requested = true;
+        self.seen.lock().entry(issuer.clone()).or_default().fetch_requested = true;
         self.fetch_requested.notify_one();
     }
 }
@@ -144,7 +145,7 @@ pub(crate) async fn work(member: Arc<Member>) {
             .into_iter()
             .filter(|issuer| !issuer.removed && issuer.set.fetched)
             .collect();
-        lock(&member.key_fetcher.seen).retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
+        member.key_fetcher.seen.lock().retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
         for issuer in fetched {
             // An issuer that does not answer must not delay the others.
             let member = Arc::clone(&member);
@@ -160,7 +161,7 @@ pub(crate) async fn work(member: Arc<Member>) {
 async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     let (key_fetcher, id) = (&member.key_fetcher, &issuer.set.id);
     {
-        let mut all = lock(&key_fetcher.seen);
+        let mut all = key_fetcher.seen.lock();
         let seen = all.entry(id.clone()).or_insert_with(|| IssuerState {
             // The keys that an earlier boot reported stay trusted for the grace period.
             keys: issuer
@@ -187,7 +188,7 @@ async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     });
     let fault = published.as_ref().err().map(|why| fault(issuer, why));
     let keys = {
-        let mut all = lock(&key_fetcher.seen);
+        let mut all = key_fetcher.seen.lock();
         let Some(seen) = all.get_mut(id) else { return };
         seen.is_fetching = false;
         let has_recovered = fault.is_none() && seen.fault.is_some();
@@ -243,7 +244,7 @@ async fn report(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::IssuerKey>)
             "its keys were not reported"
         );
         // The next fetch reports them.
-        if let Some(seen) = lock(&member.key_fetcher.seen).get_mut(&issuer.set.id) {
+        if let Some(seen) = member.key_fetcher.seen.lock().get_mut(&issuer.set.id) {
             seen.fault = Some(fault(issuer, &refused.message));
         }
     }

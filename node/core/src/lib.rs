@@ -66,7 +66,7 @@ pub use fragments::own_key;
 pub use holdings::is_readable;
 pub use host::Host;
 pub use issuer_keys::{NoIssuerKeySource, Platforms};
-pub use member::{Boot, Counters, Member, Standing, count, error, lock};
+pub use member::{Boot, Counters, Member, Standing, count, error};
 pub use operator_actions::PendingAuditEntries;
 pub use own_boots::keep as keep_own_boots;
 pub use peers::{PeerError, Peers};

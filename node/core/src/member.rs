@@ -25,7 +25,8 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use parking_lot::Mutex;
 use symbolon_consensus::{Consensus, RateLimit, StoreFault, TermAndLogEnd};
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::MaskSeed;
@@ -270,11 +271,6 @@ pub struct Member {
     pub hello: Bytes,
 }
 
-/// Locks a mutex and ignores poisoning. Use it only for mutexes whose holders do not panic halfway through a change.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Member {
     /// Returns the current leader, as far as this node knows.
     pub fn leader(&self) -> Option<u16> {
@@ -418,7 +414,7 @@ impl Member {
 
     /// Returns the nodes that signed two conflicting histories, of the replicated log or of their audit logs.
     pub(crate) fn excluded(&self) -> BTreeSet<u16> {
-        let heads: BTreeSet<u16> = lock(&self.heads).excluded().collect();
+        let heads: BTreeSet<u16> = self.heads.lock().excluded().collect();
         heads.into_iter().chain(self.audit_witness.forked()).collect()
     }
 
@@ -429,7 +425,7 @@ impl Member {
 
     /// Returns whether `node` signed two conflicting histories or was declared lost.
     pub fn is_excluded(&self, node: u16) -> bool {
-        lock(&self.heads).is_excluded(node) || self.audit_witness.is_forked(node) || self.is_lost(node)
+        self.heads.lock().is_excluded(node) || self.audit_witness.is_forked(node) || self.is_lost(node)
     }
 
     /// Returns whether operators declared `node` lost.

@@ -2,10 +2,10 @@
 //! would leave behind.
 
 use crate::machine::ViewAdapter;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
+use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_state::{Fault, query};
 use symbolon_wire::CLIENT_FORMATS;
@@ -26,14 +26,14 @@ impl OldClients {
         if formats >= CLIENT_FORMATS {
             return;
         }
-        let mut keys = lock(&self.0);
+        let mut keys = self.0.lock();
         if keys.len() < KEYS_MAX || keys.contains_key(client_key) {
             keys.insert(*client_key, Instant::now());
         }
     }
 
     fn keys(&self) -> Vec<Hash> {
-        let mut keys = lock(&self.0);
+        let mut keys = self.0.lock();
         keys.retain(|_, last| last.elapsed() < FORGOTTEN_AFTER);
         keys.keys().copied().collect()
     }

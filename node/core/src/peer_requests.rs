@@ -6,7 +6,7 @@ use crate::cosign;
 use crate::evidence::VerifiedBootStatement;
 use crate::gossip;
 use crate::helping;
-use crate::member::{Member, count, error, lock};
+use crate::member::{Member, count, error};
 use crate::submit;
 use crate::succession::check_boot;
 use crate::unseal_keys;
@@ -113,7 +113,7 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             after_boot::answer(member, node, statement, question.last).await
         }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
-            if member.standing().ended().is_some() || lock(&member.heads).is_outvoted(node) {
+            if member.standing().ended().is_some() || member.heads.lock().is_outvoted(node) {
                 return None;
             }
             #[cfg(feature = "sabotage")]

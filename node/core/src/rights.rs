@@ -4,15 +4,16 @@
 
 use crate::answers::{Answer, Answering};
 use crate::attempts::Attempts;
-use crate::member::{Member, error, lock, unknown_key};
+use crate::member::{Member, error, unknown_key};
 use crate::requests::Client;
 use crate::volume::Volume;
 use crate::watchers::Watchers;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::enc::sha256;
 use symbolon_custody::caller::Caller;
@@ -65,7 +66,7 @@ impl Rights {
 
     /// Handles a recorded decision that is flagged, or that lacked `missing` approvals.
     pub(crate) fn recorded(&self, leaf: v1::AuditLeaf, missing: u32) {
-        if missing == 0 || lock(&self.attempts).note(leaf, missing) {
+        if missing == 0 || self.attempts.lock().note(leaf, missing) {
             self.announce();
         }
     }
@@ -77,7 +78,7 @@ impl Member {
     pub(crate) fn count_requested_secrets(&self, client: &Client, path: Option<&str>) -> u32 {
         let shown = self.shown.load();
         match shown.policies.counts_secrets() && crate::requests::is_registered(self, client) {
-            true => lock(&self.rights.volume).count(&client.key, path, shown.log_time_ms),
+            true => self.rights.volume.lock().count(&client.key, path, shown.log_time_ms),
             false => 0,
         }
     }
@@ -179,7 +180,7 @@ impl Answering<'_> {
             if !subject.is_approver() {
                 return Ok(None);
             }
-            let all = lock(&self.member.rights.attempts).shown(scene.log_time_ms);
+            let all = self.member.rights.attempts.lock().shown(scene.log_time_ms);
             let level = query::feature_level(scene.view)?;
             let (mut holders, mut visible) = (BTreeMap::new(), Vec::new());
             for attempt in all {

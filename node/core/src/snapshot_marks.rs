@@ -3,7 +3,7 @@
 
 use crate::evidence::claim;
 use crate::gossip::broadcast;
-use crate::member::{Member, Standing, lock};
+use crate::member::{Member, Standing};
 use crate::submit;
 use crate::vouched;
 use bytes::Bytes;
@@ -105,7 +105,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
             if meta.index > signed && sign_mark(&member, meta) {
                 signed = meta.index;
             }
-            let contradicted = lock(&member.snapshots).contradicted(member.node, member.roster.threshold);
+            let contradicted = member.snapshots.lock().contradicted(member.node, member.roster.threshold);
             if let Some(Contradiction { index, against }) = contradicted {
                 tracing::error!(
                     index,
@@ -115,7 +115,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
                 member.set_standing(Standing::Diverged(index));
                 continue;
             }
-            let signature_count = lock(&member.snapshots).evidence(&claim(meta)).signatures.len();
+            let signature_count = member.snapshots.lock().evidence(&claim(meta)).signatures.len();
             if meta.index > adopted && signature_count >= usize::from(member.roster.threshold) {
                 let adopting = async {
                     vouched::keep(&member, &claim(meta)).await?;
@@ -162,7 +162,7 @@ fn sign_mark(member: &Arc<Member>, meta: &SnapshotMeta) -> bool {
         signature: Bytes::copy_from_slice(&signature),
     };
     let own = &member.boot.own_key;
-    lock(&member.snapshots).take(signed.clone(), &member.roster, own, member.provider.as_ref());
+    member.snapshots.lock().take(signed.clone(), &member.roster, own, member.provider.as_ref());
     broadcast(
         member,
         v1::Gossip {

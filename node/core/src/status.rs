@@ -2,7 +2,7 @@
 
 use crate::cosign;
 use crate::machine::ViewAdapter;
-use crate::member::{Member, Standing, lock};
+use crate::member::{Member, Standing};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use symbolon_consensus::{Storage, StoreFault, WriteKind};
@@ -49,7 +49,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
         releases: member.counters.releases.load(Ordering::Relaxed),
         denials: member.counters.denials.load(Ordering::Relaxed),
         excluded: member.excluded().into_iter().map(u32::from).collect(),
-        outvoted: lock(&member.heads).outvoted().map(u32::from).collect(),
+        outvoted: member.heads.lock().outvoted().map(u32::from).collect(),
         build_level: levels::known(),
         mark: mark.as_ref().map_or(0, |mark| mark.index),
         state_root: mark

@@ -1,7 +1,7 @@
 //! Proposals of log entries, both this node's own and clients' commands. A follower forwards them to the leader.
 
 use crate::machine::ViewAdapter;
-use crate::member::{Member, count, error, lock, unknown_key};
+use crate::member::{Member, count, error, unknown_key};
 use crate::outcomes;
 use crate::peers::PeerError;
 use crate::requests::Client;
@@ -317,7 +317,7 @@ fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> 
 /// declared lost, whatever the command says.
 async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error> {
     let newest = || {
-        let readings = lock(&member.readings).together(member.host.boot_ms());
+        let readings = member.readings.lock().together(member.host.boot_ms());
         let last = readings.into_iter().find(|tick| tick.node == node);
         last.map(|tick| (tick.boot_counter, tick.sequence))
     };

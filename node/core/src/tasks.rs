@@ -1,9 +1,9 @@
 //! The background tasks of a member. All of them are cancelled when it stops.
 
-use crate::member::lock;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 /// How long to wait for cancelled tasks to finish.
@@ -22,7 +22,7 @@ impl Default for Tasks {
 impl Tasks {
     /// Spawns a task, unless the set has been stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        if let Some(running) = lock(&self.0).as_mut() {
+        if let Some(running) = self.0.lock().as_mut() {
             // Finished tasks take memory until they are joined.
             while running.try_join_next().is_some() {}
             running.spawn(task);
@@ -32,13 +32,13 @@ impl Tasks {
     /// Cancels all tasks without waiting for them.
     pub fn stop(&self) {
         // Dropped outside the lock: a dropped task may start another one.
-        let running = lock(&self.0).take();
+        let running = self.0.lock().take();
         drop(running);
     }
 
     /// Cancels all tasks, and waits until they have released their resources, such as ports.
     pub(crate) async fn end(&self) {
-        let running = lock(&self.0).take();
+        let running = self.0.lock().take();
         if let Some(mut running) = running {
             // A task may be stuck on a stalled HSM token, and nothing depends on it any more.
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, running.shutdown()).await;

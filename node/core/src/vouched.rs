@@ -2,10 +2,10 @@
 //! snapshot only with them, and one of the signers may fail permanently while this node restarts.
 
 use crate::evidence::Boots;
-use crate::member::{Member, lock};
+use crate::member::Member;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
-use std::sync::Mutex;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::provider::Provider;
 use symbolon_custody::snapshots::{Claim, Collected};
@@ -32,7 +32,7 @@ pub(crate) fn signers(member: &Member, signed: &[v1::SnapshotSignature]) -> Vec<
 
 /// Stores the signatures over a snapshot. Only then may it replace the log.
 pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFault> {
-    let snapshots = lock(&member.snapshots).evidence(claim).signatures;
+    let snapshots = member.snapshots.lock().evidence(claim).signatures;
     let evidence = v1::Gossip {
         boots: signers(member, &snapshots),
         snapshots,
@@ -65,7 +65,7 @@ pub(crate) fn load(
     for signed in stored.snapshots {
         let node = u16::try_from(signed.node).unwrap_or_default();
         if let Some(key) = boots.signing_key(node, signed.boot_counter) {
-            lock(collected).take(signed, roster, &key, provider);
+            collected.lock().take(signed, roster, &key, provider);
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Clients that wait for changes: the limits on their number, and which changes wake them.
 
-use crate::member::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_wire::change::Target;
 use tokio::sync::watch;
@@ -28,13 +28,13 @@ fn key(target: &Target) -> String {
 impl WatchNotifiers {
     /// Subscribes to changes at `target`.
     pub(crate) fn listen(&self, target: &Target) -> watch::Receiver<()> {
-        let mut notifiers = lock(&self.0);
+        let mut notifiers = self.0.lock();
         notifiers.entry(key(target)).or_default().subscribe()
     }
 
     /// Unsubscribes from `target`. The last watch of a target removes its channel.
     pub(crate) fn leave(&self, target: &Target, receiver: watch::Receiver<()>) {
-        let mut notifiers = lock(&self.0);
+        let mut notifiers = self.0.lock();
         drop(receiver);
         let key = key(target);
         if notifiers.get(&key).is_some_and(|sender| sender.receiver_count() == 0) {
@@ -44,7 +44,7 @@ impl WatchNotifiers {
 
     /// Wakes the watches of `path` and of all folders above it.
     pub(crate) fn ring(&self, path: &str) {
-        let notifiers = lock(&self.0);
+        let notifiers = self.0.lock();
         if notifiers.is_empty() {
             return;
         }
@@ -64,7 +64,7 @@ impl WatchNotifiers {
 
     /// Wakes all watches, because anything may have changed.
     pub(crate) fn wake_all(&self) {
-        lock(&self.0).values().for_each(|sender| {
+        self.0.lock().values().for_each(|sender| {
             sender.send_replace(());
         });
     }
@@ -99,7 +99,7 @@ impl Watchers {
 
     /// Takes a slot for `client_key`, with a custom limit for one key.
     pub(crate) fn enter_up_to(self: &Arc<Self>, client_key: &Hash, per_key_max: usize) -> Result<WatchSlot, Full> {
-        let mut counts = lock(&self.0);
+        let mut counts = self.0.lock();
         if counts.values().sum::<usize>() >= WATCHERS_MAX {
             return Err(Full::Total);
         }
@@ -117,7 +117,7 @@ impl Watchers {
 
 impl Drop for WatchSlot {
     fn drop(&mut self) {
-        let mut counts = lock(&self.watchers.0);
+        let mut counts = self.watchers.0.lock();
         if let Some(own) = counts.get_mut(&self.key) {
             *own = own.saturating_sub(1);
             if *own == 0 {
@@ -155,7 +155,7 @@ mod tests {
         for ((target, _), receiver) in watched.iter().zip(receiver) {
             notifiers.leave(target, receiver);
         }
-        assert!(lock(&notifiers.0).is_empty(), "a bell that nobody hears stays");
+        assert!(notifiers.0.lock().is_empty(), "a bell that nobody hears stays");
     }
 
     #[test]
@@ -178,6 +178,6 @@ mod tests {
         assert_eq!(own.len() + others.len(), WATCHERS_MAX);
         assert_eq!(watchers.enter(&key(20_000)).err(), Some(Full::Total));
         drop((own, others));
-        assert!(lock(&watchers.0).is_empty());
+        assert!(watchers.0.lock().is_empty());
     }
 }

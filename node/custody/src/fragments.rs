@@ -4,7 +4,8 @@
 use crate::gate::ReleaseGrant;
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use parking_lot::{Mutex, MutexGuard};
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::{Fragment, OpenFragmentError, SealedFragment, check_fragment, open_fragment};
 use symbolon_crypto::own::{open_own_fragment, seal_own_fragment};
@@ -261,7 +262,7 @@ impl Holder {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<Hash, Secret<32>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 }
 

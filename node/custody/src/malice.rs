@@ -7,7 +7,7 @@
 use crate::fragments::Released;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use symbolon_crypto::enc::sha256;
 use symbolon_sabotage::Bug;
 use symbolon_wire::reply::ReleasedFragment;
@@ -54,7 +54,7 @@ impl Lying {
     /// Returns the reply and fragment to sign and send instead of `reply` and `released`, which answer a request for
     /// the latest version at `path`. Also returns whether the result is a lie.
     pub fn bend(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released, bool) {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.saved.lock();
         let first = saved.entry(path.to_owned()).or_insert_with(|| SavedRelease {
             reply: reply.clone(),
             fragment: *released.fragment.expose(),

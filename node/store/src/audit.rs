@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use symbolon_consensus::{Durability, StoreFault, WriteKind};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::tile::{TILE_HEIGHT, TILE_WIDTH, Tile, TileError, TileReader};
@@ -21,7 +22,6 @@ use crate::engine::{Op, Space};
 use crate::keys;
 use crate::limits::{LEAF_BYTES_MAX, LEAF_READ_BYTES_MAX, LEAVES_MAX};
 use crate::store::Inner;
-use crate::sync::lock;
 
 /// The size of a hash in bytes.
 const HASH_BYTES: usize = 32;
@@ -233,9 +233,9 @@ impl AuditLog {
             edge.insert(level, partial);
             level = level.saturating_add(1);
         }
-        lock(&self.shared.tree).edge = edge;
+        self.shared.tree.lock().edge = edge;
         let frontier = Frontier::load(size, &self.reader(size)).map_err(|error| self.tile_error(error))?;
-        lock(&self.shared.tree).frontier = frontier;
+        self.shared.tree.lock().frontier = frontier;
         for saved in [self.checkpoint()?, self.cosigned()?].into_iter().flatten() {
             let contradicts = AuditFault::CheckpointContradicts {
                 size,
@@ -282,7 +282,7 @@ impl AuditLog {
     fn hash(&self, tile: &Tile, offset: u16) -> Result<Hash, AuditFault> {
         let offset = usize::from(offset);
         {
-            let tree = lock(&self.shared.tree);
+            let tree = self.shared.tree.lock();
             if let Some(hashes) = tree.unwritten.get(&(tile.level, tile.index)) {
                 return hashes.get(offset).copied().ok_or(AuditFault::Gap { index: tile.index });
             }
@@ -333,7 +333,7 @@ impl AuditLog {
 
     fn enqueue(&self, leaves: &[Vec<u8>], durability: Durability) -> Result<Appended, StoreFault> {
         self.check_appendable(leaves)?;
-        let _in_order = lock(&self.shared.order);
+        let _in_order = self.shared.order.lock();
         let PreparedAppend { first, size, ops, full } = self.grow(leaves)?;
         let (sender, durable) = oneshot::channel();
         self.submit_append(ops, durability, size, full, sender);
@@ -348,10 +348,10 @@ impl AuditLog {
     /// As [`AuditLog::append`].
     pub fn write(&self, leaves: &[Vec<u8>]) -> Result<u64, StoreFault> {
         self.check_appendable(leaves)?;
-        let _in_order = lock(&self.shared.order);
+        let _in_order = self.shared.order.lock();
         let PreparedAppend { first, ops, full, .. } = self.grow(leaves)?;
         let written = self.shared.store.engine.write(ops);
-        let mut tree = lock(&self.shared.tree);
+        let mut tree = self.shared.tree.lock();
         tree.failed |= written.is_err();
         written?;
         for tile in &full {
@@ -368,9 +368,9 @@ impl AuditLog {
         let (sender, durable) = oneshot::channel();
         {
             // Wait for a write under way, so that its leaves are not counted too early.
-            let _in_order = lock(&self.shared.order);
+            let _in_order = self.shared.order.lock();
             let size = {
-                let tree = lock(&self.shared.tree);
+                let tree = self.shared.tree.lock();
                 // After a failed write, the tree has leaves that are not on the disk.
                 if tree.failed {
                     return Err(StoreFault::Stopped);
@@ -396,7 +396,7 @@ impl AuditLog {
 
     /// Adds the leaves to the tree in memory, and returns the writes that store them.
     fn grow(&self, leaves: &[Vec<u8>]) -> Result<PreparedAppend, StoreFault> {
-        let mut tree = lock(&self.shared.tree);
+        let mut tree = self.shared.tree.lock();
         if tree.failed {
             return Err(StoreFault::Stopped);
         }
@@ -725,7 +725,7 @@ impl AuditLog {
 impl Shared {
     /// Records that a group is durable, or failed.
     fn finish_append(&self, size: u64, full: &[TileId], result: Result<(), StoreFault>) -> Result<(), StoreFault> {
-        let mut tree = lock(&self.tree);
+        let mut tree = self.tree.lock();
         match result {
             Ok(()) => {
                 for tile in full {

@@ -16,10 +16,11 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
+use parking_lot::{Mutex, RwLock};
 use rand_core::CryptoRng;
 use sha2::Sha256;
 use symbolon_consensus::StoreFault;
@@ -31,7 +32,6 @@ use zeroize::Zeroize;
 use crate::engine::Space;
 use crate::limits::{SEALS_PER_SEGMENT, SEGMENT_KEYS_KEPT, SEGMENTS_PER_OPENING};
 use crate::options::Options;
-use crate::sync::{lock, read, write};
 
 /// The salt for HKDF-Extract.
 const SALT: &[u8] = b"symbolon/v1/barrier";
@@ -139,16 +139,16 @@ impl Barrier {
 
     fn nonce(&self) -> Nonce {
         let mut nonce = [0; NONCE_BYTES];
-        lock(&self.rng).fill_bytes(&mut nonce);
+        self.rng.lock().fill_bytes(&mut nonce);
         nonce
     }
 
     fn key(&self, segment: u32) -> Result<Arc<Secret<32>>, StoreFault> {
-        if let Some(key) = read(&self.keys).get(&segment) {
+        if let Some(key) = self.keys.read().get(&segment) {
             return Ok(Arc::clone(key));
         }
         let key = Arc::new(expand(&self.prk, &enc(&[INFO_SEGMENT, &segment.to_be_bytes()]))?);
-        let mut keys = write(&self.keys);
+        let mut keys = self.keys.write();
         if keys.len() >= SEGMENT_KEYS_KEPT {
             keys.clear();
         }

@@ -29,7 +29,6 @@ mod rocks;
 mod sabotage;
 mod staging;
 mod store;
-mod sync;
 mod view;
 
 pub use audit::{Appended, AuditFault, AuditLog, SavedCheckpoint};

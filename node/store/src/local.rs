@@ -1,8 +1,9 @@
 //! Records that only this node has: its own fragments, and everything else that never leaves it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use symbolon_consensus::{Durability, Record, RecordCache, StoreFault, WriteKind};
 use tokio::sync::oneshot;
 
@@ -10,7 +11,6 @@ use crate::engine::{Op, Space};
 use crate::keys;
 use crate::limits::{LOCAL_CACHE_BYTES_MAX, LOCAL_CACHE_RECORD_BYTES_MAX};
 use crate::store::Inner;
-use crate::sync::lock;
 
 /// Cache of recently read own records, unsealed: a read needs one fragment, and finding and opening it on disk costs
 /// more than a lookup. Once a write has ended, the cache returns no older value.
@@ -34,13 +34,13 @@ impl Default for LocalCache {
 impl LocalCache {
     /// Returns the cached record, or else the number of writes so far, to pass to [`LocalCache::keep`].
     fn get(&self, key: &[u8]) -> Result<Bytes, u64> {
-        let mut cache = lock(&self.0);
+        let mut cache = self.0.lock();
         cache.records.get(key).flatten().ok_or(cache.writes)
     }
 
     /// Caches a record, unless a write has finished since the read began, when the count was `writes_at_start`.
     fn keep(&self, key: Vec<u8>, value: &Bytes, writes_at_start: u64) {
-        let mut cache = lock(&self.0);
+        let mut cache = self.0.lock();
         if cache.writes == writes_at_start && value.len() <= LOCAL_CACHE_RECORD_BYTES_MAX {
             cache.records.put(key, Some(value.clone()));
         }
@@ -48,7 +48,7 @@ impl LocalCache {
 
     /// Drops written records from the cache.
     fn forget(&self, keys: &[Vec<u8>]) {
-        let mut cache = lock(&self.0);
+        let mut cache = self.0.lock();
         cache.writes += 1;
         keys.iter().for_each(|key| cache.records.forget(key));
     }

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use symbolon_consensus::{Done, Durability, StoreFault};
 
 use crate::engine::{Engine, MemoryUsage, Op, Pair, Read, RetainedState, Space};
 use crate::sabotage;
-use crate::sync::lock;
 
 type Map = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
 
@@ -26,7 +26,7 @@ pub struct MemoryDisk {
 
 impl std::fmt::Debug for MemoryDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         f.debug_struct("MemoryDisk")
             .field("unsynced", &disk.journal.len())
             .finish_non_exhaustive()
@@ -137,7 +137,7 @@ impl MemoryDisk {
     /// Simulates a crash: unsynced writes are lost, and every store that is open on this disk is cut off.
     pub fn crash(&self) {
         let waiting = {
-            let mut disk = lock(&self.disk);
+            let mut disk = self.disk.lock();
             disk.visible = Arc::new(disk.durable.clone());
             disk.journal.clear();
             disk.crash_count = disk.crash_count.saturating_add(1);
@@ -158,43 +158,43 @@ impl MemoryDisk {
     /// Simulates a crash, and replaces the contents with the durable contents of `from`. If `from` is empty, this wipes
     /// the disk.
     pub fn put_back(&self, from: &Self) {
-        let durable = lock(&from.disk).durable.clone();
-        lock(&self.disk).durable = durable;
+        let durable = from.disk.lock().durable.clone();
+        self.disk.lock().durable = durable;
         self.crash();
     }
 
     /// Sets how long each sync takes from now on. Zero completes submissions immediately.
     pub fn set_sync_delay(&self, delay: Duration) {
-        lock(&self.disk).faults.sync_delay = delay;
+        self.disk.lock().faults.sync_delay = delay;
     }
 
     /// Sets whether syncs fail from now on. After a failed sync, the store stops until it is opened again.
     pub fn set_syncs_fail(&self, fail: bool) {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         disk.faults.fail_syncs = fail;
     }
 
     /// Sets whether only the disk's reserve is left. The store then rejects new data, but no write fails.
     pub fn set_reserve_used(&self, used: bool) {
-        lock(&self.disk).faults.reserve_used = used;
+        self.disk.lock().faults.reserve_used = used;
     }
 
     /// Sets whether syncs are skipped but reported as successful. This seeded bug loses acknowledged writes in a crash.
     #[cfg(feature = "sabotage")]
     pub fn set_syncs_skipped(&self, skipped: bool) {
-        lock(&self.disk).faults.skip_syncs = skipped;
+        self.disk.lock().faults.skip_syncs = skipped;
     }
 
     /// Returns the number of batches that a crash would lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
-        lock(&self.disk).journal.len()
+        self.disk.lock().journal.len()
     }
 
     /// Returns everything that a thief of the disk would find: keys and sealed values, including unsynced ones.
     #[must_use]
     pub fn raw(&self) -> Vec<u8> {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let maps = std::iter::once(&disk.visible).chain(disk.frozen.values());
         maps.flat_map(|map| map.iter())
             .flat_map(|((_, key), value)| [key.as_slice(), value.as_slice()].concat())
@@ -206,7 +206,7 @@ impl MemoryDisk {
         loop {
             // What arrives during a sync shares the next one.
             let (delay, upto, group) = {
-                let mut disk = lock(&self.disk);
+                let mut disk = self.disk.lock();
                 if disk.crash_count != crash_count {
                     return;
                 }
@@ -218,7 +218,7 @@ impl MemoryDisk {
             };
             tokio::time::sleep(delay).await;
             let result = {
-                let mut disk = lock(&self.disk);
+                let mut disk = self.disk.lock();
                 if disk.crash_count == crash_count {
                     disk.sync(upto)
                 } else {
@@ -246,7 +246,7 @@ pub(crate) struct MemoryEngine {
 
 impl MemoryEngine {
     pub(crate) fn open(disk: &MemoryDisk) -> Self {
-        let mut guard = lock(&disk.disk);
+        let mut guard = disk.disk.lock();
         // This is a new process: a failed sync of the last one does not matter.
         guard.stopped = false;
         let crash_count = guard.crash_count;
@@ -258,7 +258,7 @@ impl MemoryEngine {
     }
 
     fn with_disk<T>(&self, act: impl FnOnce(&mut Disk) -> Result<T, StoreFault>) -> Result<T, StoreFault> {
-        let mut disk = lock(&self.disk.disk);
+        let mut disk = self.disk.disk.lock();
         if disk.crash_count != self.crash_count {
             return Err(StoreFault::Stopped);
         }
@@ -399,7 +399,7 @@ impl Engine for MemoryEngine {
             Ok(false) => return done(Ok(())),
             Err(fault) => return done(Err(fault)),
         }
-        let mut disk = lock(&self.disk.disk);
+        let mut disk = self.disk.disk.lock();
         disk.waiting.push(done);
         if !std::mem::replace(&mut disk.syncing, true) {
             drop(disk);
@@ -465,6 +465,6 @@ impl Engine for MemoryEngine {
     }
 
     fn syncs(&self) -> u64 {
-        lock(&self.disk.disk).syncs
+        self.disk.disk.lock().syncs
     }
 }

@@ -5,13 +5,12 @@
 //! anything, and a view with an older count reads the database.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use symbolon_consensus::RecordCache;
 
 use crate::limits::{RECENT_BYTES_MAX, STATE_CACHE_RECORD_BYTES_MAX};
-use crate::sync::lock;
 
 /// The cache of recently read records of the newest state.
 pub(crate) struct StateCache {
@@ -56,7 +55,7 @@ impl StateCache {
     /// is [done](Committing::done).
     pub(crate) fn commit<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> CommitGuard<'_> {
         let committing = self.begin();
-        let mut records = lock(&self.records);
+        let mut records = self.records.lock();
         #[cfg(feature = "sabotage")]
         let keys = keys.filter(|_| !symbolon_sabotage::Bug::CommittedStaysKnown.on());
         keys.for_each(|key| records.forget(key));
@@ -66,12 +65,12 @@ impl StateCache {
     /// Works like [`Self::commit`], for a commit that replaces all records with another state.
     pub(crate) fn replace(&self) -> CommitGuard<'_> {
         let committing = self.begin();
-        *lock(&self.records) = empty_cache();
+        *self.records.lock() = empty_cache();
         committing
     }
 
     fn begin(&self) -> CommitGuard<'_> {
-        let commit_lock = lock(&self.committing);
+        let commit_lock = self.committing.lock();
         // Raise the count before any record is dropped from the cache, so that no earlier reader adds it again
         // afterwards.
         let previous_failed = !self.commits.load(Ordering::SeqCst).is_multiple_of(2);
@@ -107,7 +106,7 @@ impl AsOf<'_> {
 
     /// Returns the record, if it is cached and this view sees the newest state.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let mut records = lock(&self.recent.records);
+        let mut records = self.recent.records.lock();
         self.is_newest().then(|| records.get(key).flatten()).flatten()
     }
 
@@ -117,7 +116,7 @@ impl AsOf<'_> {
         if value.len() > STATE_CACHE_RECORD_BYTES_MAX {
             return;
         }
-        let mut records = lock(&self.recent.records);
+        let mut records = self.recent.records.lock();
         if self.is_newest() {
             records.put(key, Some(value.clone()));
         }

@@ -10,7 +10,6 @@ use symbolon_consensus::{NameKey, Record, Staging, StoreFault};
 use crate::engine::{Op, Space};
 use crate::keys;
 use crate::store::Inner;
-use crate::sync::write;
 use crate::view::{RecordReader, join_named};
 
 /// A snapshot that is being written into the next generation of the state.
@@ -47,7 +46,7 @@ impl Drop for StagingLock {
 impl StagedState {
     pub(crate) fn begin(store: Arc<Inner>) -> Result<Self, StoreFault> {
         let staging_lock = StagingLock::take(&store)?;
-        let current = *crate::sync::read(&store.generation);
+        let current = *store.generation.read();
         let generation = current.checked_add(1).ok_or(StoreFault::Corrupt {
             what: "generation",
             kind: 0,
@@ -119,7 +118,7 @@ impl Staging for StagedState {
     fn install(mut self: Box<Self>, index: u64, chain: ChainValue, applied: Bytes) -> Result<(), StoreFault> {
         let store = Arc::clone(&self.store);
         let replacing = store.recent.replace();
-        let mut generation = write(&store.generation);
+        let mut generation = store.generation.write();
         let ops = vec![
             self.seal(keys::applied(self.generation), &applied)?,
             store.put(Space::Chain, keys::index(index), &chain)?,

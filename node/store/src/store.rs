@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use symbolon_consensus::chain::ChainValue;
 use symbolon_consensus::limits::{CHAIN_KEPT, CHAIN_STRIDE};
 use symbolon_consensus::{
@@ -22,7 +23,6 @@ use crate::options::Options;
 use crate::recent::StateCache;
 use crate::rocks::RocksEngine;
 use crate::staging::{StagedState, clear_generation};
-use crate::sync::read;
 use crate::view::{RecordReader, join_named};
 
 pub use crate::view::StoreView;
@@ -153,7 +153,7 @@ impl Store {
             reserve_bytes,
         };
         let generation = generation(&*inner.engine, &inner.barrier)?;
-        *crate::sync::write(&inner.generation) = generation;
+        *inner.generation.write() = generation;
         // Clear the records that an interrupted snapshot installation left behind.
         if let Some(next) = generation.checked_add(1) {
             inner.engine.write(vec![clear_generation(next)])?;
@@ -172,7 +172,7 @@ impl Store {
     }
 
     fn uncached_view(&self) -> StoreView<'_> {
-        let generation = read(&self.inner.generation);
+        let generation = self.inner.generation.read();
         StoreView {
             read: self.inner.engine.snapshot(),
             barrier: &self.inner.barrier,
@@ -305,7 +305,7 @@ impl Storage for Store {
     }
 
     fn applied(&self) -> Result<Option<Bytes>, StoreFault> {
-        let generation = *read(&self.inner.generation);
+        let generation = *self.inner.generation.read();
         RecordReader {
             read: &*self.inner.engine,
             barrier: &self.inner.barrier,
@@ -322,7 +322,7 @@ impl Storage for Store {
 
     fn commit(&self, changes: Changes, chain: &[(u64, ChainValue)], applied: Bytes) -> Result<(), StoreFault> {
         let inner = &self.inner;
-        let generation = *read(&inner.generation);
+        let generation = *inner.generation.read();
         let space = Space::State;
         let mut ops = Vec::with_capacity(changes.records.len() + changes.names.len() + 2 * chain.len() + 1);
         for (key, value) in changes.records {

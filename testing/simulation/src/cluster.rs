@@ -7,10 +7,10 @@ use crate::hardware::Hardware;
 use crate::history::EventKind;
 use crate::limits::SYNC;
 use crate::site::Site;
-use crate::sync::lock;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+use parking_lot::Mutex;
 use symbolon_custody::fragments::HolderError;
 use symbolon_node_core::{Member, StartError};
 use symbolon_state::testing::NodeKeys;
@@ -82,7 +82,7 @@ impl Cluster {
         let weak = Arc::downgrade(&cluster);
         cluster.site.net.after_release(move |node| {
             let Some(cluster) = weak.upgrade() else { return };
-            let armed = lock(&cluster.armed).remove(&node);
+            let armed = cluster.armed.lock().remove(&node);
             if let Some(down) = armed {
                 cluster.cut_power_for(node, down);
             }
@@ -92,12 +92,12 @@ impl Cluster {
 
     /// The node that runs on a machine.
     pub(crate) fn member(&self, node: u16) -> Option<Arc<Member>> {
-        lock(&self.running).get(&node).cloned()
+        self.running.lock().get(&node).cloned()
     }
 
     /// The nodes that should run.
     pub(crate) fn nodes(&self) -> Vec<u16> {
-        lock(&self.nodes).iter().copied().collect()
+        self.nodes.lock().iter().copied().collect()
     }
 
     /// Those of them that run.
@@ -107,30 +107,30 @@ impl Cluster {
 
     /// From now on, `joining` should run in place of `leaving`.
     pub(crate) fn replace(&self, leaving: &[u16], joining: &[u16]) {
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         nodes.retain(|node| !leaving.contains(node));
         nodes.extend(joining);
     }
 
     /// Burns a machine down, with its disk and its token.
     pub(crate) fn burn(&self, node: u16) {
-        lock(&self.burnt).insert(node);
+        self.burnt.lock().insert(node);
         self.cut_power(node);
     }
 
     /// The machines that burnt down.
     pub(crate) fn burnt(&self) -> BTreeSet<u16> {
-        lock(&self.burnt).clone()
+        self.burnt.lock().clone()
     }
 
     /// Takes the errors that occurred while machines were started.
     pub(crate) fn troubles(&self) -> Vec<RunError> {
-        std::mem::take(&mut lock(&self.troubles))
+        std::mem::take(&mut self.troubles.lock())
     }
 
     /// Cuts a node's power at once: its unsynced data is lost.
     pub(crate) fn cut_power(&self, node: u16) {
-        let Some(member) = lock(&self.running).remove(&node) else {
+        let Some(member) = self.running.lock().remove(&node) else {
             return;
         };
         self.site.net.leave(node);
@@ -158,12 +158,12 @@ impl Cluster {
 
     /// Cuts a node's power for `down`, right after its next release.
     pub(crate) fn arm(&self, node: u16, down: Duration) {
-        lock(&self.armed).insert(node, down);
+        self.armed.lock().insert(node, down);
     }
 
     /// Cancels the power cuts of [`Cluster::arm`] that have not happened yet.
     pub(crate) fn disarm(&self) {
-        lock(&self.armed).clear();
+        self.armed.lock().clear();
     }
 
     /// Like [`Cluster::start`], but a failed or full disk is not recorded as an error; the result is `false` then.
@@ -186,12 +186,12 @@ impl Cluster {
     }
 
     async fn try_start(self: &Arc<Self>, node: u16) -> Result<(), BootError> {
-        let burnt = lock(&self.burnt).contains(&node);
-        if burnt || self.member(node).is_some() || !lock(&self.starting).insert(node) {
+        let burnt = self.burnt.lock().contains(&node);
+        if burnt || self.member(node).is_some() || !self.starting.lock().insert(node) {
             return Ok(());
         }
         let started = self.boot(node, None).await;
-        lock(&self.starting).remove(&node);
+        self.starting.lock().remove(&node);
         started
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
             BootError::Start(StartError::Replaced) | BootError::Holder(HolderError::NotInRoster { .. })
         );
         if self.nodes().contains(&node) && !is_replaced {
-            lock(&self.troubles).push(RunError::Boot { node, reason });
+            self.troubles.lock().push(RunError::Boot { node, reason });
         }
     }
 
@@ -219,7 +219,7 @@ impl Cluster {
             (None, _) => {}
         };
         let started = machine.boot(&self.site, before, ended).await?;
-        lock(&self.running).insert(node, started);
+        self.running.lock().insert(node, started);
         Ok(())
     }
 

@@ -8,11 +8,11 @@ use crate::history::{EventKind, Leaf};
 use crate::limits::{LOG_KEPT, MARK_BYTES, MARK_EVERY};
 use crate::observe;
 use crate::site::Site;
-use crate::sync::lock;
 use crate::watched::Watched;
 use crate::way::{Door, Way};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use parking_lot::Mutex;
 use symbolon_consensus::{Settings, StoreFault};
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::{Ed25519SigningKey, SigningKey};
@@ -65,7 +65,7 @@ impl Host for Running {
     }
 
     fn random(&self, bytes: &mut [u8]) -> Result<(), String> {
-        lock(&self.dice).fill(bytes);
+        self.dice.lock().fill(bytes);
         Ok(())
     }
 }
@@ -84,7 +84,7 @@ fn secret(bytes: &[u8; 32]) -> Secret<32> {
 impl Hardware {
     /// More dice for one purpose, which no other boot throws.
     fn dice(&self, purpose: &str) -> Dice {
-        Dice::new(u64::from_be_bytes(lock(&self.dice).bytes()), purpose)
+        Dice::new(u64::from_be_bytes(self.dice.lock().bytes()), purpose)
     }
 
     /// Opens the store on its disk.
@@ -98,7 +98,7 @@ impl Hardware {
     /// Makes the keys of a boot. The portable keys sign: their signatures are deterministic.
     pub(crate) fn keys(&self, roster: &Roster, signer: &Signer) -> Keys {
         let (signing, tls, checkpoint) = {
-            let mut dice = lock(&self.dice);
+            let mut dice = self.dice.lock();
             let (signing, tls) = (SigningKey::generate(dice.rng()), SigningKey::generate(dice.rng()));
             (signing, tls, Ed25519SigningKey::generate(dice.rng()))
         };

@@ -2,8 +2,8 @@
 
 use crate::clock::Epoch;
 use crate::grants::{Grants, Key};
-use crate::sync::lock;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 use symbolon_linearizability::secret::VersionChange as Alteration;
@@ -307,24 +307,24 @@ impl Recorder {
     /// Records an event that happens now, and returns its place.
     pub(crate) fn note(&self, what: EventKind) -> Moment {
         let at_ms = self.epoch.elapsed_ms();
-        let mut events = lock(&self.events);
+        let mut events = self.events.lock();
         events.push(Event { at_ms, what });
         events.len() - 1
     }
 
     /// The place of the next event.
     pub(crate) fn now(&self) -> Moment {
-        lock(&self.events).len()
+        self.events.lock().len()
     }
 
     /// Whether any event since `from` matches.
     pub(crate) fn has(&self, from: Moment, like: impl Fn(&Event) -> bool) -> bool {
-        lock(&self.events).iter().skip(from).any(like)
+        self.events.lock().iter().skip(from).any(like)
     }
 
     /// All events so far.
     pub(crate) fn events(&self) -> Vec<Event> {
-        lock(&self.events).clone()
+        self.events.lock().clone()
     }
 }
 

@@ -52,7 +52,6 @@ pub mod run;
 pub mod schedule;
 mod site;
 pub mod succession;
-mod sync;
 mod watched;
 mod way;
 mod workload;

@@ -5,8 +5,8 @@ use clap::Parser;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
+use parking_lot::Mutex;
 use symbolon_simulation::campaign;
 use symbolon_simulation::history::Event;
 use symbolon_simulation::run::{Report, Settings, Tally, run};
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     campaign::play(arguments.seeds.clone(), &settings, |seed, played| {
         let good = match played {
             Ok(report) => {
-                total.lock().unwrap_or_else(PoisonError::into_inner).add(report.tally());
+                total.lock().add(report.tally());
                 show(&report, &settings, &arguments)
             }
             Err(error) => {
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     });
     let (took, failed) = (started.elapsed().as_secs_f64(), failed.into_inner());
     let seeds = arguments.seeds.end.saturating_sub(arguments.seeds.start);
-    println!("{:?}", total.into_inner().unwrap_or_else(PoisonError::into_inner));
+    println!("{:?}", total.into_inner());
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
     let rate = seeds as f64 / took;
     println!(

@@ -6,13 +6,13 @@
 use crate::clock::Epoch;
 use crate::dice::Dice;
 use crate::limits::{DETOUR_MS, DETOUR_ONE_IN, LOST_MS, WAY_MS};
-use crate::sync::lock;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_node_core::Tasks;
 use symbolon_wire::v1;
@@ -221,7 +221,7 @@ impl Net {
 
     /// Sets what to do when an answer with a fragment has left a node.
     pub(crate) fn after_release(&self, act: impl Fn(u16) + Send + Sync + 'static) {
-        *lock(&self.0.after_release) = Some(Box::new(act));
+        *self.0.after_release.lock() = Some(Box::new(act));
     }
 
     /// Makes a boot of a node reachable.
@@ -231,13 +231,13 @@ impl Net {
             tasks,
             boot: boot.clone(),
         };
-        lock(&self.0.state).online.insert(node, online);
+        self.0.state.lock().online.insert(node, online);
     }
 
     /// Makes a node unreachable.
     pub(crate) fn leave(&self, node: u16) {
         // Dropped outside the lock.
-        let gone = lock(&self.0.state).online.remove(&node);
+        let gone = self.0.state.lock().online.remove(&node);
         drop(gone);
     }
 
@@ -253,19 +253,19 @@ impl Net {
 
     /// The boot of a node that can be reached.
     pub(crate) fn boot_of(&self, node: u16) -> Option<v1::BootKeys> {
-        lock(&self.0.state).online.get(&node).map(|online| online.boot.clone())
+        self.0.state.lock().online.get(&node).map(|online| online.boot.clone())
     }
 
     /// Whether messages get from a client to a node and back.
     pub(crate) fn connects(&self, client: u16, node: u16) -> bool {
         let (here, there) = (Party::Client(client), Party::Node(node));
-        let state = lock(&self.0.state);
+        let state = self.0.state.lock();
         state.online.contains_key(&node) && !state.cut(here, there) && !state.cut(there, here)
     }
 
     /// Adds a fault.
     pub(crate) fn impose(&self, rule: Rule) -> RuleId {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         state.rules_made += 1;
         let id = state.rules_made;
         state.rules.insert(id, rule);
@@ -274,12 +274,12 @@ impl Net {
 
     /// Removes a fault.
     pub(crate) fn lift(&self, rule: RuleId) {
-        lock(&self.0.state).rules.remove(&rule.0);
+        self.0.state.lock().rules.remove(&rule.0);
     }
 
     /// Removes all faults.
     pub(crate) fn heal(&self) {
-        lock(&self.0.state).rules.clear();
+        self.0.state.lock().rules.clear();
     }
 
     /// Asks node `to` and waits for the answer.
@@ -294,7 +294,7 @@ impl Net {
         {
             let now_ms = self.0.epoch.elapsed_ms();
             let place = Party::Node(to);
-            let mut state = lock(&self.0.state);
+            let mut state = self.0.state.lock();
             if state.twice(from, place) {
                 let copy = Parcel::Request {
                     asked: asked.clone(),
@@ -320,7 +320,7 @@ impl Net {
         loop {
             let now_ms = self.0.epoch.elapsed_ms();
             let (next, due) = {
-                let mut state = lock(&self.0.state);
+                let mut state = self.0.state.lock();
                 match state.queue.first_key_value().map(|(slot, _)| slot.0) {
                     Some(at_ms) if at_ms <= now_ms => (None, state.queue.pop_first()),
                     next => (next, None),
@@ -354,7 +354,7 @@ impl Net {
             }
             Parcel::Request { asked, sender } => {
                 let Party::Node(node) = to else { return };
-                let mut state = lock(&self.0.state);
+                let mut state = self.0.state.lock();
                 if state.cut(from, to) {
                     // The connection was cut while the message was in transit.
                     let way = state.way(from, to);
@@ -388,11 +388,11 @@ impl Net {
                 result: Ok(bytes),
                 sender,
             };
-            lock(&self.0.state).post(now_ms, Party::Node(node), to, parcel);
+            self.0.state.lock().post(now_ms, Party::Node(node), to, parcel);
             self.0.more.notify_one();
         }
         if served.released
-            && let Some(act) = lock(&self.0.after_release).as_ref()
+            && let Some(act) = self.0.after_release.lock().as_ref()
         {
             act(node);
         }

@@ -3,7 +3,6 @@
 
 use crate::error::RunError;
 use crate::grants::Key;
-use crate::sync::lock;
 use crate::workload::join;
 use crate::world::{World, simulate};
 use bytes::Bytes;
@@ -104,7 +103,7 @@ pub fn newcomer(seed: u64, forgery: Forgery, forging: &[u16]) -> Result<Result<(
             site, agents, clients, ..
         } = World::start(seed, 1, None, None).await?;
         for node in forging {
-            lock(&site.forged).insert(*node, site.succession.forged(forgery));
+            site.forged.lock().insert(*node, site.succession.forged(forgery));
         }
         let identity = agents
             .first()

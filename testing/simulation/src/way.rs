@@ -4,13 +4,13 @@ use crate::grants::Key;
 use crate::history::{EventKind, Moment, Release};
 use crate::net::{IncomingRequest, Net, NoAnswer, NodeResponse, Party, Serve, Serving};
 use crate::site::Site;
-use crate::sync::lock;
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
@@ -90,7 +90,7 @@ impl Peers for Way {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<(peer_response::Result, SecretBytes), PeerError>> {
         Box::pin(async move {
-            if lock(&self.excluded).contains(&node) || !self.net.online(self.node, &self.boot) {
+            if self.excluded.lock().contains(&node) || !self.net.online(self.node, &self.boot) {
                 return Err(PeerError::Unreachable(node));
             }
             let asked = IncomingRequest::Peer {
@@ -110,11 +110,11 @@ impl Peers for Way {
                     Err(PeerError::NoAnswer(node))
                 }
                 Some(peer_response::Result::Rosters(shown)) => {
-                    *lock(&self.shown) = shown.steps;
+                    *self.shown.lock() = shown.steps;
                     Err(PeerError::Unreachable(node))
                 }
                 Some(peer_response::Result::Error(refused)) if refused.code == Code::Superseded as u32 => {
-                    *lock(&self.refusal) = Some(refused.message);
+                    *self.refusal.lock() = Some(refused.message);
                     Err(PeerError::Unreachable(node))
                 }
                 answer => answer.map(|answer| (answer, secret)).ok_or(PeerError::NoAnswer(node)),
@@ -133,16 +133,16 @@ impl Peers for Way {
     }
 
     fn exclude(&self, node: u16) -> BoxFuture<'_, ()> {
-        lock(&self.excluded).insert(node);
+        self.excluded.lock().insert(node);
         Box::pin(std::future::ready(()))
     }
 
     fn refusal(&self) -> Option<String> {
-        lock(&self.refusal).clone()
+        self.refusal.lock().clone()
     }
 
     fn rosters_shown(&self) -> Vec<v1::RosterStep> {
-        std::mem::take(&mut lock(&self.shown))
+        std::mem::take(&mut self.shown.lock())
     }
 
     fn moved(&self) -> BTreeMap<u16, SocketAddr> {
@@ -177,12 +177,12 @@ impl Door {
         if self.member.is_excluded(node) {
             return None;
         }
-        let known = lock(&self.introduced).get(&node).is_some_and(|known| *known == boot);
+        let known = self.introduced.lock().get(&node).is_some_and(|known| *known == boot);
         if !known {
             let hello = v1::PeerRequest::decode(peer_requests::introduction(&boot)).ok()?;
             let tls_key = VerifyingKey::parse(&boot.tls_key).ok()?;
             match peer_requests::introduced(&self.member, node, &tls_key, &hello) {
-                Ok(_) => drop(lock(&self.introduced).insert(node, Arc::clone(&boot))),
+                Ok(_) => drop(self.introduced.lock().insert(node, Arc::clone(&boot))),
                 Err(IntroductionError::Told(refusal)) => return Some(refusal),
                 Err(IntroductionError::Stranger) => return None,
             }
@@ -201,7 +201,7 @@ impl Door {
 
     /// The steps to a forged roster, if this node shows one.
     fn forged(&self) -> Option<Vec<v1::RosterStep>> {
-        lock(&self.site.forged).get(&self.member.node).cloned()
+        self.site.forged.lock().get(&self.member.node).cloned()
     }
 
     fn forged_hello(&self) -> Option<Bytes> {

@@ -2,9 +2,9 @@
 //! messages are deferred until it exits, because they would overwrite its prompts.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
 
 use nix::sys::termios::{LocalFlags, tcgetattr};
+use parking_lot::Mutex;
 use symbolon_cli_common::output::say;
 
 static QUEUE: Mutex<MessageQueue> = Mutex::new(MessageQueue {
@@ -20,7 +20,7 @@ struct MessageQueue {
 
 /// Prints a message now, or after the command has exited if the command uses the whole screen.
 pub fn tell(text: &str) {
-    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut queue = QUEUE.lock();
     let settings = queue.terminal.as_ref().and_then(|terminal| tcgetattr(terminal).ok());
     // A program that reads each key draws the screen itself.
     if settings.is_some_and(|settings| !settings.local_flags.contains(LocalFlags::ICANON)) {
@@ -32,12 +32,12 @@ pub fn tell(text: &str) {
 
 /// Records that the command has started on this terminal.
 pub(super) fn begin(terminal: OwnedFd) {
-    QUEUE.lock().unwrap_or_else(PoisonError::into_inner).terminal = Some(terminal);
+    QUEUE.lock().terminal = Some(terminal);
 }
 
 /// Prints the deferred messages after the command has exited.
 pub(super) fn end() {
-    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut queue = QUEUE.lock();
     queue.terminal = None;
     std::mem::take(&mut queue.deferred).iter().for_each(|text| say(text));
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use cryptoki::{
@@ -11,6 +11,7 @@ use cryptoki::{
     session::Session,
     slot::Slot,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::error::RootError;
 
@@ -37,7 +38,7 @@ impl Module {
         };
         // Two paths to the same file are the same module. If a path cannot be resolved, the loader reports the error.
         let key = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let mut modules = MODULES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut modules = MODULES.lock();
         if let Some(module) = modules.get(&key) {
             return Ok(Arc::clone(module));
         }
@@ -53,9 +54,9 @@ impl Module {
         Ok(module)
     }
 
-    /// Waits for exclusive access. A poisoned lock is usable: a panic cannot leave this module's own data half changed.
+    /// Waits for exclusive access, even after a panic: that cannot leave this module's own data half changed.
     pub(super) fn lock(&self) -> MutexGuard<'_, ModuleAccess> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

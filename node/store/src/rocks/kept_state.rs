@@ -10,8 +10,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Options};
 use symbolon_consensus::StoreFault;
@@ -22,7 +23,6 @@ use super::open::Database;
 use super::{add_memory_usage, descriptors};
 use crate::engine::{MemoryUsage, Pair, Read, RetainedState, Space};
 use crate::limits::{FROZEN_CACHE_BYTES, FROZEN_OPEN_FILES_MAX};
-use crate::sync::lock;
 
 /// The directory of kept states, below the store's directory.
 pub(crate) const MARKS: &str = "marks";
@@ -116,7 +116,7 @@ impl Marks {
     }
 
     pub(crate) fn freeze(&self, db: &DB, index: u64) -> Result<Arc<dyn Read>, StoreFault> {
-        let mut states = lock(&self.states);
+        let mut states = self.states.lock();
         if let Some(mark) = states.get(&index) {
             return Ok(Arc::clone(mark) as Arc<dyn Read>);
         }
@@ -139,20 +139,20 @@ impl Marks {
     }
 
     pub(crate) fn all(&self) -> Vec<RetainedState> {
-        lock(&self.states)
+        self.states.lock()
             .iter()
             .map(|(index, mark)| (*index, Arc::clone(mark) as Arc<dyn Read>))
             .collect()
     }
 
     pub(crate) fn add_memory_usage(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
-        lock(&self.states)
+        self.states.lock()
             .values()
             .try_for_each(|mark| add_memory_usage(&mark.db, held))
     }
 
     pub(crate) fn forget(&self, upto: u64, except: &[u64]) {
-        let mut states = lock(&self.states);
+        let mut states = self.states.lock();
         let old = states.keys().copied().filter(|index| *index <= upto);
         let unwanted: Vec<u64> = old.filter(|index| !except.contains(index)).collect();
         for mark in unwanted.iter().filter_map(|index| states.remove(index)) {
@@ -204,7 +204,7 @@ mod tests {
         assert!(held.memtables > 0 && held.cache < BLOCK_CACHE_BYTES as u64, "{held:?}");
         let marks = Marks::open(folder.path()).unwrap();
         marks.freeze(&db, 1).unwrap();
-        let mark = Arc::clone(&lock(&marks.states)[&1]);
+        let mark = Arc::clone(&marks.states.lock()[&1]);
         let read = mark.scan(Space::State, &[], &[0xff], usize::MAX, usize::MAX).unwrap();
         assert_eq!(read.len(), 16 * 1024);
         let mut held = MemoryUsage::default();

@@ -4,12 +4,10 @@
 //! before that destroys locks that these threads still use, and ends by a signal instead of its exit code.
 
 use std::ops::Deref;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
-
-use crate::sync::lock;
 
 /// The number of open databases.
 static OPEN: Mutex<usize> = Mutex::new(0);
@@ -25,7 +23,7 @@ pub(super) struct Database {
 
 impl From<DB> for Database {
     fn from(db: DB) -> Self {
-        *lock(&OPEN) += 1;
+        *OPEN.lock() += 1;
         Self {
             db,
             _counted: OpenCountGuard,
@@ -46,7 +44,7 @@ struct OpenCountGuard;
 
 impl Drop for OpenCountGuard {
     fn drop(&mut self) {
-        let mut open = lock(&OPEN);
+        let mut open = OPEN.lock();
         *open = open.saturating_sub(1);
         CLOSED.notify_all();
     }
@@ -56,7 +54,7 @@ impl Drop for OpenCountGuard {
 /// `within`.
 #[must_use]
 pub fn all_closed(within: Duration) -> bool {
-    let waited = CLOSED.wait_timeout_while(lock(&OPEN), within, |open| *open > 0);
-    let (open, _) = waited.unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.lock();
+    CLOSED.wait_while_for(&mut open, |open| *open > 0, within);
     *open == 0
 }

@@ -7,17 +7,17 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use symbolon_consensus::{Done, Durability, StoreFault};
 
 use super::fault::io;
 use super::open::Database;
 use crate::engine::Op;
 use crate::limits::GROUP_BYTES_MAX;
-use crate::sync::lock;
 
 /// How long a submission that is [`Durability::SyncedSoon`] waits for a sync to share.
 const SYNC_DELAY_MAX: Duration = Duration::from_millis(20);
@@ -112,7 +112,7 @@ impl SyncQueue {
 
     pub(crate) fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
         let submission = Submission { ops, durability, done };
-        let unsent = match &*lock(&self.sender) {
+        let unsent = match &*self.sender.lock() {
             Some(sender) => sender.send(submission).err().map(|error| error.0),
             None => Some(submission),
         };
@@ -193,7 +193,7 @@ fn next_group(receiver: &Receiver<Submission>, deadline: Option<Instant>) -> Opt
 
 impl Drop for SyncQueue {
     fn drop(&mut self) {
-        drop(lock(&self.sender).take());
+        drop(self.sender.lock().take());
         if let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
