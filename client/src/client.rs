@@ -16,9 +16,8 @@ use crate::slow_answers::HedgeDelays;
 use crate::write::PathCache;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sealing::SealingPublicKey;
@@ -182,7 +181,7 @@ impl Client {
     #[must_use]
     pub fn login(&self) -> Option<v1::LoginReply> {
         let inner = self.inner();
-        let login = inner.net.login.lock();
+        let login = inner.net.login.lock().unwrap_or_else(PoisonError::into_inner);
         login.clone()
     }
 

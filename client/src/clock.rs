@@ -1,8 +1,8 @@
 //! The client's estimate of log time: the time that nodes last reported, advanced by this machine's monotonic clock. A
 //! command's expiry is judged by log time, so a client whose wall clock is wrong can still write.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// An estimate of log time, in ms since 1970.
@@ -21,12 +21,12 @@ impl LogClock {
 
     /// Sets the log time that the nodes reported.
     pub(crate) fn set(&self, log_time_ms: u64) {
-        *self.0.lock() = Some((log_time_ms, Instant::now()));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((log_time_ms, Instant::now()));
     }
 
     /// Returns the current estimate of log time.
     pub(crate) fn now_ms(&self) -> u64 {
-        let last_report = *self.0.lock();
+        let last_report = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match last_report {
             Some((ms, at)) => ms.saturating_add(millis(at.elapsed())),
             None => wall_ms(),

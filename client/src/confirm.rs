@@ -9,8 +9,7 @@ use crate::round::{Event, Round};
 use crate::submit::{Level, Recorded, submit_to_node};
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::Arc;
-use parking_lot::Mutex;
+use std::sync::{Arc, Mutex, PoisonError};
 use symbolon_wire::command::CommandId;
 use symbolon_wire::limits::OUTCOMES_MAX;
 use symbolon_wire::v1::request::Kind;
@@ -40,7 +39,7 @@ struct OutcomeQuery {
 impl OutcomeQueries {
     /// Queues a query. Returns `true` if no task is sending queries for this pair yet.
     fn add(&self, pair: NodePair, waiting: OutcomeQuery) -> bool {
-        let mut questions = self.0.lock();
+        let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = !questions.contains_key(&pair);
         questions.entry(pair).or_default().push(waiting);
         idle
@@ -48,7 +47,7 @@ impl OutcomeQueries {
 
     /// Removes and returns the next batch of queries. If it is empty, the task that sends them must exit.
     fn next(&self, pair: NodePair) -> Vec<OutcomeQuery> {
-        let mut questions = self.0.lock();
+        let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(waiting) = questions.get_mut(&pair) else {
             return Vec::new();
         };

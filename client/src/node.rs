@@ -16,9 +16,8 @@ use crate::reply::VerifiedGroupCache;
 use crate::tokens::{Tokens, Wanted};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
-use parking_lot::{Mutex, RwLock};
 use symbolon_wire::limits::RESPONSE_BYTES_MAX;
 use symbolon_wire::reply::{ReleasedFragment, decode_response};
 use symbolon_wire::roster::{self, Roster};
@@ -293,7 +292,7 @@ impl Node {
                     self.forget(&live);
                 }
                 if failure.error().code == Code::Booting {
-                    *self.booting_reported_at.lock() = Some(Instant::now());
+                    *self.booting_reported_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
                 }
                 Err(failure)
             }
@@ -314,13 +313,13 @@ impl Node {
     }
 
     fn current(&self) -> Option<Arc<NodeConnection>> {
-        let live = self.live.read();
+        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
         live.as_ref().filter(|live| live.is_usable()).cloned()
     }
 
     /// Returns whether the node is still starting, and does not serve yet.
     pub(crate) fn is_booting(&self) -> bool {
-        let booting_reported_at = *self.booting_reported_at.lock();
+        let booting_reported_at = *self.booting_reported_at.lock().unwrap_or_else(PoisonError::into_inner);
         booting_reported_at.is_some_and(|reported_at| reported_at.elapsed() < BOOTING_FOR)
     }
 
@@ -331,7 +330,7 @@ impl Node {
 
     /// Takes a connection out of use; requests on it may still finish.
     fn forget(&self, live: &Arc<NodeConnection>) {
-        let mut slot = self.live.write();
+        let mut slot = self.live.write().unwrap_or_else(PoisonError::into_inner);
         if slot.as_ref().is_some_and(|current| Arc::ptr_eq(current, live)) {
             *slot = None;
         }
@@ -348,7 +347,7 @@ impl Node {
         match self.dial().await {
             Ok(live) => {
                 *last_failure = None;
-                *self.live.write() = Some(live.clone());
+                *self.live.write().unwrap_or_else(PoisonError::into_inner) = Some(live.clone());
                 Ok(live)
             }
             Err(error) => {
@@ -370,6 +369,7 @@ impl Node {
         let moved_address = self
             .moved_address
             .lock()
+            .unwrap_or_else(PoisonError::into_inner)
             .clone();
         // If another node answers there, nodes may have swapped their addresses.
         let may_be_swapped =
@@ -401,6 +401,7 @@ impl Node {
         let previous = self
             .moved_address
             .lock()
+            .unwrap_or_else(PoisonError::into_inner)
             .replace(address.to_owned());
         let is_new = previous.as_deref() != Some(address);
         if is_new {
@@ -465,7 +466,7 @@ impl Node {
             Some(Answer::Login(login)) => {
                 let now_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, millis);
                 let remaining = Duration::from_millis(login.expires_ms.saturating_sub(now_ms));
-                *self.net.login.lock() = Some(login);
+                *self.net.login.lock().unwrap_or_else(PoisonError::into_inner) = Some(login);
                 // A request that is under way may take as long as a watch waits.
                 Ok(sent_at
                     + remaining

@@ -9,7 +9,7 @@ use crate::limits::GROUPS_KNOWN_MAX;
 use crate::node::{Failure, NodeAnswer};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use parking_lot::Mutex;
+use std::sync::{Mutex, PoisonError};
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::Fragment;
 use symbolon_crypto::enc::sha256;
@@ -33,7 +33,7 @@ impl VerifiedGroupCache {
     /// Checks a group signature once. The lock is held during the check: replies of one group arrive together, and the
     /// later ones then save the 50 µs.
     fn check(&self, boot: &Boot, root: Hash, signature: P256Signature) -> Result<(), BadSignature> {
-        let mut known = self.0.lock();
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.contains(&(root, signature)) {
             return Ok(());
         }

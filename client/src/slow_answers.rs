@@ -4,9 +4,8 @@
 
 use crate::Options;
 use crate::limits::{LARGE_SPARE_DELAY, SPARE_DELAY_MAX};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-use parking_lot::{Mutex, MutexGuard};
 
 /// The delays before an additional node is asked, one for each kind of request, because their usual times differ.
 #[derive(Debug)]
@@ -82,7 +81,7 @@ impl HedgeDelay {
     }
 
     fn stats(&self) -> MutexGuard<'_, Option<ResponseTimeStats>> {
-        self.stats.lock()
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,9 +10,8 @@ use crate::session::SessionForWrite;
 use crate::submit::{Level, Settled, Submitted};
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::{Dealt, Write, deal};
 use symbolon_crypto::limits::{CONTENT_TYPE_BYTES_MAX, SUITE, VALUE_BYTES_MAX};
@@ -75,7 +74,7 @@ pub(crate) struct PathCache(Mutex<HashMap<Path, PathState>>);
 
 impl PathCache {
     fn state(&self, path: &Path) -> PathState {
-        let mut paths = self.0.lock();
+        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if paths.len() >= PATHS_KNOWN_MAX && !paths.contains_key(path) {
             paths.retain(|_, state| Arc::strong_count(state) > 1);
         }

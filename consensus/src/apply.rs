@@ -195,9 +195,7 @@ impl StateAdapter {
     /// Applies a batch up to and including its first entry that marks a snapshot. Returns a reply for each.
     fn apply_batch(&mut self, batch: &[Entry]) -> Result<Vec<Applied>, Fatal> {
         let shared = Arc::clone(&self.shared);
-        let machine = self
-            .machine
-            .get_mut();
+        let machine = self.machine.get_mut();
         let mut replies = Vec::with_capacity(batch.len());
         let mut chain_values = Vec::with_capacity(batch.len());
         let mut chain = self.applied.as_ref().map_or(self.chain_start, |state| state.chain);
@@ -303,9 +301,7 @@ impl StateAdapter {
             let records = staging.scan(after.as_deref(), RECORDS_PER_TURN, CHUNK_BYTES_MAX)?;
             let Some((last, _)) = records.last() else { return Ok(()) };
             after = Some(last.clone());
-            let machine = self
-                .machine
-                .get_mut();
+            let machine = self.machine.get_mut();
             let names: Vec<(NameKey, Bytes)> = records
                 .iter()
                 .flat_map(|(key, value)| machine.names_of(key, value))
@@ -329,9 +325,7 @@ impl StateAdapter {
         self.applied = Some(applied);
         {
             let view = self.shared.store.view();
-            let machine = self
-                .machine
-                .get_mut();
+            let machine = self.machine.get_mut();
             machine.restored(&*view, meta.index)?;
         }
         // This node can pass on the snapshot that it has installed.
@@ -366,7 +360,9 @@ impl Shared {
     }
 
     async fn remember_mark(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
-        if self.snapshots.lock()
+        if self
+            .snapshots
+            .lock()
             .marked
             .as_ref()
             .is_some_and(|newer| newer.meta.index >= snapshot.meta.index)
@@ -556,16 +552,17 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         self.shared.progress.begin_install(index);
         self.install(snapshot).await.map_err(|fatal| self.to_io_error(fatal))?;
         // If the install fails, the node answers nothing more, because `progress` still reports an install.
-        let machine = self
-            .machine
-            .get_mut();
+        let machine = self.machine.get_mut();
         machine.published(index);
         self.shared.progress.end_install(index);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
-        Ok(self.shared.snapshots.lock()
+        Ok(self
+            .shared
+            .snapshots
+            .lock()
             .current
             .as_ref()
             .map(RetainedSnapshot::to_raft_snapshot))

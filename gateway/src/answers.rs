@@ -163,7 +163,9 @@ impl Gateway {
     }
 
     fn served(&self, database: &str) -> Result<Arc<ServedDatabase>, Error> {
-        let served = self.databases.lock()
+        let served = self
+            .databases
+            .lock()
             .get(database)
             .map(|(served, _)| Arc::clone(served));
         served.ok_or_else(|| {

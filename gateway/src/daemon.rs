@@ -223,7 +223,10 @@ impl Gateway {
                 continue;
             }
             match enter(&self.cluster, path, &self.contact, &keys, entered).await {
-                Ok(Some(for_s)) => self.role_ttls.lock().extend(path.parse().ok().map(|role| (role, for_s))),
+                Ok(Some(for_s)) => self
+                    .role_ttls
+                    .lock()
+                    .extend(path.parse().ok().map(|role| (role, for_s))),
                 Ok(None) => {}
                 Err(error) => self.warn(&format!("programs do not find this gateway through {path}"), &error),
             }

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::limits::{IDLE_MAX, RETRY_EVERY, ROLE_PROBLEM_REPORTED_FOR, SESSIONS_MAX};
+use crate::line;
 use crate::messages::{Listed, Listing};
 use crate::records::told;
-use crate::line;
 
 pub(crate) struct ServedDatabase {
     pub(crate) name: String,

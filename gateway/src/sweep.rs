@@ -15,8 +15,8 @@ use crate::answers::short_fingerprint;
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
 use crate::limits::{ACCOUNT_RETENTION_S, DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY};
-use crate::roles::path_of;
 use crate::line;
+use crate::roles::path_of;
 
 /// Sweeps one database forever. Dropping accounts can take long, so it runs concurrently with locking them, which is
 /// urgent.

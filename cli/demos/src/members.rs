@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -268,9 +268,7 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
     let watching = tokio::spawn(async move {
         loop {
             match watch.next().await {
-                Ok(change) => recorder
-                    .lock()
-                    .extend(change.versions),
+                Ok(change) => recorder.lock().extend(change.versions),
                 Err(error) => return error,
             }
         }
@@ -304,11 +302,7 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
         return Err(error.because(format!("the watch of {path} ended")));
     }
     watching.abort();
-    let seen: BTreeSet<u64> = seen
-        .lock()
-        .iter()
-        .copied()
-        .collect();
+    let seen: BTreeSet<u64> = seen.lock().iter().copied().collect();
     let missed = (first + 1..=last).filter(|version| !seen.contains(version)).count();
     ensure(
         in_time.is_ok() && missed == 0,

@@ -177,9 +177,7 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
             full_body(completion("message", "Hello from the API").to_string())
         }
     };
-    api.seen
-        .lock()
-        .push(ReceivedRequest { path, with_key });
+    api.seen.lock().push(ReceivedRequest { path, with_key });
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response

@@ -152,9 +152,7 @@ impl Log {
 
     /// Returns whether the command has called an API.
     pub(crate) fn has_used(&self, api: &str) -> bool {
-        self.used_apis
-            .lock()
-            .contains(api)
+        self.used_apis.lock().contains(api)
     }
 
     fn write(&self, line: &Line) -> io::Result<()> {
@@ -166,11 +164,7 @@ impl Log {
 
     /// Shows the user a message, once for each subject.
     fn print_once(&self, subject: String, text: &str) {
-        if self
-            .shown_subjects
-            .lock()
-            .insert(subject)
-        {
+        if self.shown_subjects.lock().insert(subject) {
             tell(text);
         }
     }

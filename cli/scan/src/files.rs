@@ -95,9 +95,7 @@ pub(super) fn read(
     let should_enter = |entry: &DirEntry| {
         let path = entry.path();
         if entry.file_name() == ".git" {
-            repositories
-                .lock()
-                .extend(path.parent().map(Path::to_owned));
+            repositories.lock().extend(path.parent().map(Path::to_owned));
             if entry.file_type().is_dir() {
                 read_file(&path.join("config"), Place::Logins, BYTES_MAX, findings);
             }

@@ -1,8 +1,7 @@
 //! Wraps another provider and caches the P-256 signatures that it found valid.
 
 use std::collections::{HashSet, VecDeque};
-
-use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Mutex, PoisonError};
 
 use super::{Aead, Nonce, OpenError, SealError, Tag, Verify};
 use crate::{
@@ -38,9 +37,9 @@ impl<P> Remembering<P> {
         }
     }
 
-    fn cache(&self) -> MutexGuard<'_, SignatureCache> {
-        // A panic cannot leave the cache half changed, so it stays usable after one.
-        self.cache.lock()
+    fn cache(&self) -> std::sync::MutexGuard<'_, SignatureCache> {
+        // A panic cannot leave the cache half changed, so a poisoned lock is still usable.
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

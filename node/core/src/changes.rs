@@ -3,9 +3,9 @@
 //! skipped silently.
 
 use crate::watchers::WatchNotifiers;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use parking_lot::Mutex;
 use symbolon_wire::Message;
 use symbolon_wire::change::Target;
 use symbolon_wire::limits::{WATCH_PAGE_BYTES_MAX, WATCH_PAGE_MAX};

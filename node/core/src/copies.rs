@@ -2,9 +2,9 @@
 //! process answers, and reports them, because somebody has copied a disk and an HSM token.
 
 use crate::member::Member;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use parking_lot::Mutex;
 use symbolon_wire::v1;
 
 /// How long the first process may take to answer. The second one waits for this node's answer for a second.

@@ -143,9 +143,7 @@ impl AuditWitnessState {
 
     /// Returns whether the audit log of `node` is forked.
     pub(crate) fn is_forked(&self, node: u16) -> bool {
-        self.forked
-            .read()
-            .contains(&node)
+        self.forked.read().contains(&node)
     }
 
     /// Starts the next round early, because a client waits for a proof.
@@ -285,11 +283,7 @@ pub(crate) async fn forked(member: &Member, node: u16) {
         member.audit_witness.contradicted(reason.to_owned());
         return;
     }
-    let is_new = member
-        .audit_witness
-        .forked
-        .write()
-        .insert(node);
+    let is_new = member.audit_witness.forked.write().insert(node);
     if is_new {
         tracing::error!(node, "the audit log of a node is forked; excluded");
     }

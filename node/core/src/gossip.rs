@@ -231,7 +231,10 @@ pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
         if let Some(key) = key
             && member.checks.take(from.into())
         {
-            member.snapshots.lock().take(signed, &member.roster, &key, member.provider.as_ref());
+            member
+                .snapshots
+                .lock()
+                .take(signed, &member.roster, &key, member.provider.as_ref());
         }
     }
     if let Some(tick) = gossip.tick.filter(|tick| is_reading_of(member, from, tick)) {

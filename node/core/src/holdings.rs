@@ -8,11 +8,11 @@ use crate::fragments::{
 use crate::machine::ViewAdapter;
 use crate::member::{Member, Standing};
 use crate::repair::{MissingFragment, RepairRun};
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::Arc;
-use std::time::Duration;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_state::records::VersionState;
 use symbolon_state::{Fault, query};

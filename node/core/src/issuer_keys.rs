@@ -145,7 +145,11 @@ pub(crate) async fn work(member: Arc<Member>) {
             .into_iter()
             .filter(|issuer| !issuer.removed && issuer.set.fetched)
             .collect();
-        member.key_fetcher.seen.lock().retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
+        member
+            .key_fetcher
+            .seen
+            .lock()
+            .retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
         for issuer in fetched {
             // An issuer that does not answer must not delay the others.
             let member = Arc::clone(&member);

@@ -3,9 +3,9 @@
 
 use crate::machine::ViewAdapter;
 use crate::member::Member;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_state::{Fault, query};
 use symbolon_wire::CLIENT_FORMATS;

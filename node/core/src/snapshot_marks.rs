@@ -105,7 +105,10 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
             if meta.index > signed && sign_mark(&member, meta) {
                 signed = meta.index;
             }
-            let contradicted = member.snapshots.lock().contradicted(member.node, member.roster.threshold);
+            let contradicted = member
+                .snapshots
+                .lock()
+                .contradicted(member.node, member.roster.threshold);
             if let Some(Contradiction { index, against }) = contradicted {
                 tracing::error!(
                     index,
@@ -162,7 +165,10 @@ fn sign_mark(member: &Arc<Member>, meta: &SnapshotMeta) -> bool {
         signature: Bytes::copy_from_slice(&signature),
     };
     let own = &member.boot.own_key;
-    member.snapshots.lock().take(signed.clone(), &member.roster, own, member.provider.as_ref());
+    member
+        .snapshots
+        .lock()
+        .take(signed.clone(), &member.roster, own, member.provider.as_ref());
     broadcast(
         member,
         v1::Gossip {

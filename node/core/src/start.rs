@@ -35,8 +35,8 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use symbolon_consensus::{
     AdmitError, Consensus, Durability, InitializeError, Settings, StateMachine, StoreFault, Transport,
@@ -537,9 +537,7 @@ async fn handle_effects(
                 disconnect_lost_nodes(&member).await;
             }
             Effect::Policies | Effect::Principals | Effect::Issuers => member.rights.notify_changed(),
-            Effect::Settled { holder, what, refused } => {
-                member.rights.attempts.lock().settle(&holder, &what, refused)
-            }
+            Effect::Settled { holder, what, refused } => member.rights.attempts.lock().settle(&holder, &what, refused),
             Effect::AuditForked { node } => cosign::forked(&member, node).await,
             Effect::AuditAnchored { node, size } => tracing::debug!(node, size, "an audit log was anchored"),
             Effect::Deleted { .. }

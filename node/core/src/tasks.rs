@@ -1,9 +1,9 @@
 //! The background tasks of a member. All of them are cancelled when it stops.
 
+use parking_lot::Mutex;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 /// How long to wait for cancelled tasks to finish.

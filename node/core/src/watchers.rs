@@ -1,8 +1,8 @@
 //! Clients that wait for changes: the limits on their number, and which changes wake them.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use parking_lot::Mutex;
 use symbolon_crypto::Hash;
 use symbolon_wire::change::Target;
 use tokio::sync::watch;

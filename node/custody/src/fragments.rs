@@ -3,9 +3,9 @@
 
 use crate::gate::ReleaseGrant;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::sync::Arc;
-use parking_lot::{Mutex, MutexGuard};
 use symbolon_crypto::Hash;
 use symbolon_crypto::dealing::{Fragment, OpenFragmentError, SealedFragment, check_fragment, open_fragment};
 use symbolon_crypto::own::{open_own_fragment, seal_own_fragment};

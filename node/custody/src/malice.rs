@@ -6,8 +6,8 @@
 
 use crate::fragments::Released;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use symbolon_crypto::enc::sha256;
 use symbolon_sabotage::Bug;
 use symbolon_wire::reply::ReleasedFragment;

@@ -7,8 +7,8 @@
 //! does not wait for the disk uses [`AuditLog::write`], which bypasses the queue, and syncs now and then.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;

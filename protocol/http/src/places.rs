@@ -6,9 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
-
-use parking_lot::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The owner of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +75,7 @@ impl<T> SlotPool<T> {
 
     /// Returns the number of occupied slots.
     pub fn taken(&self) -> usize {
-        self.0.state.lock().total
+        lock(&self.0.state).total
     }
 
     /// Returns all occupants.
@@ -85,14 +83,14 @@ impl<T> SlotPool<T> {
     where
         T: Clone,
     {
-        let state = self.0.state.lock();
+        let state = lock(&self.0.state);
         state.by_owner.values().flat_map(BTreeMap::values).cloned().collect()
     }
 
     /// Admits a new occupant. Returns its slot and the occupant that it evicts, if any, which the caller must stop.
     #[must_use]
     pub fn enter(&self, owner: SlotOwner, occupant: T) -> (Admitted<T>, Option<T>) {
-        let mut state = self.0.state.lock();
+        let mut state = lock(&self.0.state);
         let displaced = if state.by_owner.get(&owner).map_or(0, BTreeMap::len) >= self.0.per_owner_max {
             state.evict_oldest(owner)
         } else if state.total >= self.0.total_max {
@@ -109,6 +107,10 @@ impl<T> SlotPool<T> {
         let pool = Arc::clone(&self.0);
         (Admitted { pool, owner, number }, displaced)
     }
+}
+
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T> PoolState<T> {
@@ -140,7 +142,7 @@ impl<T> PoolState<T> {
 impl<T> Drop for Admitted<T> {
     fn drop(&mut self) {
         // The occupant is dropped after the lock is released.
-        let _occupant = self.pool.state.lock().release(self.owner, self.number);
+        let _occupant = lock(&self.pool.state).release(self.owner, self.number);
     }
 }
 
@@ -205,7 +207,7 @@ mod tests {
         assert_eq!(pool.taken(), 1, "the first had lost its place to the second");
         drop(second);
         assert_eq!(pool.taken(), 0);
-        assert!(pool.0.state.lock().by_owner.is_empty(), "who is gone is forgotten");
+        assert!(lock(&pool.0.state).by_owner.is_empty(), "who is gone is forgotten");
     }
 
     #[test]

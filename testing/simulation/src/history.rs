@@ -2,8 +2,8 @@
 
 use crate::clock::Epoch;
 use crate::grants::{Grants, Key};
-use std::sync::Arc;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 use symbolon_linearizability::secret::VersionChange as Alteration;

@@ -2,11 +2,11 @@
 #![forbid(unsafe_code)]
 
 use clap::Parser;
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
-use parking_lot::Mutex;
 use symbolon_simulation::campaign;
 use symbolon_simulation::history::Event;
 use symbolon_simulation::run::{Report, Settings, Tally, run};

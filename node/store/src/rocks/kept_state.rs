@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
@@ -139,14 +139,16 @@ impl Marks {
     }
 
     pub(crate) fn all(&self) -> Vec<RetainedState> {
-        self.states.lock()
+        self.states
+            .lock()
             .iter()
             .map(|(index, mark)| (*index, Arc::clone(mark) as Arc<dyn Read>))
             .collect()
     }
 
     pub(crate) fn add_memory_usage(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
-        self.states.lock()
+        self.states
+            .lock()
             .values()
             .try_for_each(|mark| add_memory_usage(&mark.db, held))
     }

@@ -5,9 +5,9 @@
 //! wait behind a sync. A submission that is [`Durability::SyncedSoon`] is written at once, and waits a moment for
 //! another submission's sync before it gets its own.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
