@@ -68,7 +68,8 @@ fn path() -> std::ffi::OsString {
 impl Etcd {
     /// Starts three members below `folder` and waits for their leader.
     pub(crate) async fn start(folder: &Path) -> Result<Self, EtcdError> {
-        let (peers, clients) = (addresses(3)?, addresses(3)?);
+        let peers = addresses(3)?;
+        let clients = addresses(3)?;
         let name = |at: usize| format!("member-{}", at + 1);
         let cluster: Vec<String> = (0..)
             .zip(&peers)

@@ -38,14 +38,13 @@ pub(crate) async fn begin(client: &Client) -> Result<Lease, Error> {
 
 impl Bench<'_> {
     pub(crate) async fn leases(&mut self) -> Result<(), BenchError> {
-        let (data, home) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let data = tempfile::tempdir()?;
+        let home = tempfile::tempdir()?;
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let postgres = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/postgres");
         let _server = Server(Command::new(postgres).arg(data.path()).arg(port.to_string()).spawn()?);
-        let (endpoint, operator) = (
-            self.cluster.endpoint().to_owned(),
-            self.cluster.paths().identity("op-1"),
-        );
+        let endpoint = self.cluster.endpoint().to_owned();
+        let operator = self.cluster.paths().identity("op-1");
         let program = std::env::current_exe()?.with_file_name("symbolon");
         let shell = |line: &str| {
             let mut command = Command::new("bash");
@@ -82,10 +81,8 @@ impl Bench<'_> {
                 .try_for_each_concurrent(IN_FLIGHT, live)
                 .await?;
             for in_flight in [1, IN_FLIGHT] {
-                let (name, doers) = (
-                    format!("lease made and ended, beside {beside}"),
-                    vec![Doer::Lease(self.client.clone())],
-                );
+                let name = format!("lease made and ended, beside {beside}");
+                let doers = vec![Doer::Lease(self.client.clone())];
                 self.row(&mut table, &name, in_flight, doers).await?;
             }
         }

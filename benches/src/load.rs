@@ -125,7 +125,9 @@ pub(crate) async fn fill(client: &Client, paths: Paths, first: usize, value: &By
     let next = Arc::new(AtomicU64::new(first as u64));
     let mut tasks: JoinSet<Result<(), LoadError>> = JoinSet::new();
     for _ in 0..64 {
-        let (client, next, value) = (client.clone(), Arc::clone(&next), value.clone());
+        let client = client.clone();
+        let next = Arc::clone(&next);
+        let value = value.clone();
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed) as usize;
@@ -157,7 +159,9 @@ impl Load {
         let until = started + Duration::from_secs(self.seconds);
         let mut tasks = JoinSet::new();
         for (task, doer) in (0..self.in_flight).zip(self.doers.iter().cycle()) {
-            let (doer, value, stride) = (doer.clone(), self.value.clone(), self.in_flight);
+            let doer = doer.clone();
+            let value = self.value.clone();
+            let stride = self.in_flight;
             tasks.spawn(async move {
                 let mut latencies = Vec::new();
                 let mut failures = Vec::new();
@@ -174,7 +178,9 @@ impl Load {
                 (latencies, failures)
             });
         }
-        let (mut latencies, mut failed, mut first) = (Vec::new(), 0, None);
+        let mut latencies = Vec::new();
+        let mut failed = 0;
+        let mut first = None;
         while let Some(done) = tasks.join_next().await {
             let (mut some, failures) = done?;
             latencies.append(&mut some);
@@ -219,7 +225,9 @@ impl OpenLoad {
                 done.map(|()| due.elapsed())
             });
         }
-        let (mut latencies, mut failed, mut first) = (Vec::new(), 0, None);
+        let mut latencies = Vec::new();
+        let mut failed = 0;
+        let mut first = None;
         while let Some(done) = tasks.join_next().await {
             match done? {
                 Ok(latency) => latencies.push(latency),

@@ -34,7 +34,8 @@ impl Newcomer {
             None => Identity::generate("spiffe://bench/stranger", &mut rand::rng())
                 .map_err(|bad| Error::new(symbolon_client::Code::BadPath, bad.to_string()))?,
         };
-        let (endpoint, rosters) = (self.endpoint.clone(), Some(self.rosters.clone()));
+        let endpoint = self.endpoint.clone();
+        let rosters = Some(self.rosters.clone());
         Client::connect(endpoint, rosters, Arc::new(identity), Options::default()).await?;
         Ok(())
     }
@@ -87,7 +88,8 @@ impl Bench<'_> {
                 platform,
             }))
         };
-        let (bare, job) = (newcomer(None)?, newcomer(Some(Arc::new(Platform(key))))?);
+        let bare = newcomer(None)?;
+        let job = newcomer(Some(Arc::new(Platform(key))))?;
         let mut table = Table::new();
         self.row(&mut table, "connect to the nodes", IN_FLIGHT, vec![bare])
             .await?;

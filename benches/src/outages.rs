@@ -46,7 +46,8 @@ impl Bench<'_> {
                 .await?;
         }
         took.sort_unstable();
-        let (median, worst) = (took.get(took.len() / 2), took.last());
+        let median = took.get(took.len() / 2);
+        let worst = took.last();
         if let (Some(median), Some(worst)) = (median, worst) {
             println!(
                 "leader killed to next acknowledged write: {:.2} s in the middle, {:.2} s at worst of {rounds}",

@@ -139,7 +139,8 @@ impl<'a> Bench<'a> {
     /// Reads and writes at each number in flight; writes alternate with puts to etcd.
     pub(crate) async fn base(&mut self) -> Result<(), BenchError> {
         let etcd = self.etcd().await?;
-        let (mut table, mut figures) = (Table::new(), Figures::default());
+        let mut table = Table::new();
+        let mut figures = Figures::default();
         for &in_flight in &self.cli.in_flight {
             let doers = vec![self.doer(Kind::Read)];
             let done = self.row(&mut table, "read", in_flight, doers).await?;
@@ -201,7 +202,8 @@ impl<'a> Bench<'a> {
             seconds: self.cli.seconds,
             value: self.value.clone(),
         };
-        let (before, own) = (etcd.used_us()?, measure::own_us()?);
+        let before = etcd.used_us()?;
+        let own = measure::own_us()?;
         let done = load.run().await?;
         let used = measure::UsageDelta {
             nodes_us: etcd.used_us()? - before,
@@ -267,7 +269,8 @@ impl<'a> Bench<'a> {
                     .agent(&self.operator, AgentSpec::new(&name, &["benches"]))
                     .await?;
                 let client = self.cluster.client(agent, Options::default()).await?;
-                let (path, value) = (paths.path(number), self.value.clone());
+                let path = paths.path(number);
+                let value = self.value.clone();
                 authors.spawn(async move { client.put(&path, &value, put_options()).await });
             }
             while let Some(done) = authors.join_next().await {

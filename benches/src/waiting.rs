@@ -48,7 +48,8 @@ impl Bench<'_> {
         let Some((flooder, clients)) = clients.split_first() else {
             return Ok(());
         };
-        let (mut table, mut waiting) = (Table::new(), JoinSet::new());
+        let mut table = Table::new();
+        let mut waiting = JoinSet::new();
         self.row(&mut table, "read, nobody waits", 1, vec![self.doer(Kind::Read)])
             .await?;
         for client in clients {
@@ -78,7 +79,7 @@ impl Bench<'_> {
         let lead = self.lead().await?;
         let begun = Instant::now();
         let attempts = lead.attempts().await?;
-        let requests = BTreeSet::from_iter(attempts.iter().map(|one| &one.holder)).len();
+        let requests = attempts.iter().map(|one| &one.holder).collect::<BTreeSet<_>>().len();
         println!(
             "an approver gets {requests} requests with {} paths in {} ms",
             attempts.len(),

@@ -10,10 +10,8 @@ use symbolon_run::bindings;
 /// Checks that a `.env` file either parses or is rejected, and that each parsed value can be written and read back.
 pub fn dotenv(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let (parsed, references) = (
-        dotenv::parse_with_preset(&text, Vec::new()),
-        bindings::of_text(&text, Path::new(".env")),
-    );
+    let parsed = dotenv::parse_with_preset(&text, Vec::new());
+    let references = bindings::of_text(&text, Path::new(".env"));
     assert!(parsed.is_ok() || references.is_err());
     for variable in parsed.into_iter().flat_map(|(variables, _)| variables) {
         assert!(text.get(variable.at.clone()).is_some(), "its place is in the text");

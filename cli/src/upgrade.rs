@@ -17,7 +17,7 @@ pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {
         Err(_) => Some(format!("node {node} gives no answer")),
     });
     let summary = format!("feature level {level} of {FEATURE_LEVEL} is in force");
-    (level < FEATURE_LEVEL).then(|| Vec::from_iter([summary].into_iter().chain(outdated)).join("; "))
+    (level < FEATURE_LEVEL).then(|| [summary].into_iter().chain(outdated).collect::<Vec<_>>().join("; "))
 }
 
 /// Adds the outdated nodes as a cause to errors that may mean that nodes do not support the request.

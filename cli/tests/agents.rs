@@ -154,7 +154,8 @@ impl Agents<'_> {
         look.env("OF_THE_SHELL", KEY)
             .env("JAVA_TOOL_OPTIONS", format!("-Dkey={KEY}"));
         let looked = look.output().unwrap();
-        let (shown, told) = (text(&looked.stdout), text(&looked.stderr));
+        let shown = text(&looked.stdout);
+        let told = text(&looked.stderr);
         assert!(!shown.contains(KEY) && !shown.contains("CODED="), "{shown}");
         assert!(told.contains("does not get CODED") && !told.contains(KEY), "{told}");
         for part in [
@@ -188,7 +189,8 @@ impl Agents<'_> {
             self.world.ok(&["undelete", "prod/openai/key", "--all"]);
             running.join().unwrap()
         });
-        let (shown, told) = (text(&undo.stdout), text(&undo.stderr));
+        let shown = text(&undo.stdout);
+        let told = text(&undo.stderr);
         assert!(
             shown.contains("openai is closed to this command") && shown.contains("since"),
             "{shown}{told}"
@@ -247,7 +249,8 @@ impl Agents<'_> {
 fn holds(demo: &str) {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_symbolon"));
     let shown = command.args(["demo", demo]).output().unwrap();
-    let (code, told) = (shown.status.code(), text(&shown.stdout));
+    let code = shown.status.code();
+    let told = text(&shown.stdout);
     assert_eq!(code, Some(0), "{told}{}", text(&shown.stderr));
 }
 

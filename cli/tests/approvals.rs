@@ -179,7 +179,8 @@ async fn no_event_is_lost_while_notify_is_stopped_or_refused() {
         })
         .await;
     }
-    let (all, last) = (read("chat") + &read("notify.log"), world.ends(0, "tail -1 chat"));
+    let all = read("chat") + &read("notify.log");
+    let last = world.ends(0, "tail -1 chat");
     assert!(!all.contains("typed on") && !all.contains("T0P"), "{all}");
     let (body, signature) = last.split_once("\tsha256=").unwrap();
     fs::write(world.path("body"), body).unwrap();

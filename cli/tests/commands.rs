@@ -184,7 +184,8 @@ impl Shell {
             .env("PS1", "prompt> ")
             .env("TERM", "xterm");
         let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (keys, mut output) = (script.stdin.take().unwrap(), script.stdout.take().unwrap());
+        let keys = script.stdin.take().unwrap();
+        let mut output = script.stdout.take().unwrap();
         let shown = Arc::new(Mutex::new(String::new()));
         let kept = Arc::clone(&shown);
         std::thread::spawn(move || {

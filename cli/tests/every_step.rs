@@ -98,7 +98,8 @@ impl World {
 /// A server that needs a service of this machine, which its settings do not name. In a network of its own it does not reach it.
 fn lost_service(world: &World) {
     let service = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (settings, file) = (world.path("other.json"), "other.json");
+    let settings = world.path("other.json");
+    let file = "other.json";
     let script = format!(
         "import socket\ntry:\n    socket.create_connection(('127.0.0.1', {}), 5)\nexcept OSError:\n    import os; os.environ['SHOP_TOKEN'] = ''\n{SERVER}",
         service.local_addr().unwrap().port()
@@ -170,7 +171,8 @@ async fn what_the_user_had_works_on() {
     world.ok(&["policy", "apply", "policies"]);
     fs::write(world.path("server.py"), SERVER).unwrap();
     fs::create_dir(world.path(".cursor")).unwrap();
-    let (settings, own) = (world.path(".cursor/mcp.json"), world.path(".config/symbolon/mcp.toml"));
+    let settings = world.path(".cursor/mcp.json");
+    let own = world.path(".config/symbolon/mcp.toml");
     let write = |text: &str| fs::write(&settings, text).unwrap();
     let lists = |expected: &'static [&str]| {
         let (world, settings) = (&world, &settings);
@@ -200,7 +202,9 @@ async fn what_the_user_had_works_on() {
 
     let kept = fs::read(&own).unwrap();
     let begin = |text: &'static str| {
-        let (write, own, kept) = (&write, &own, &kept);
+        let write = &write;
+        let own = &own;
+        let kept = &kept;
         move || {
             write(text);
             fs::write(own, kept).unwrap();

@@ -153,7 +153,8 @@ impl Town {
 
     /// A change that operators sign.
     fn signed(&mut self, words: &[&str]) {
-        let (signers, file) = (self.some(NEEDED), self.fresh("change"));
+        let signers = self.some(NEEDED);
+        let file = self.fresh("change");
         self.must(&signers[0], &[words, &["--save", &file]].concat());
         let hash = self.must(&signers[0], &["command", "show", &file, "--field", "body_hash"]);
         for signer in &signers[1..] {
@@ -354,7 +355,8 @@ impl Town {
 
     /// The first operator's part of a change of nodes. Returns the file, or `None` if the change is refused.
     fn propose(&mut self, words: &[&str]) -> Option<String> {
-        let (file, first) = (self.fresh("nodes"), self.operators.values().next().unwrap().clone());
+        let file = self.fresh("nodes");
+        let first = self.operators.values().next().unwrap().clone();
         let done = self.run(&first, &[&["node"], words, &["--yes", "--save", &file]].concat());
         self.note(format!("  node {words:?}: {}", text(&done.stderr)));
         self.world.path(&file).exists().then_some(file)
@@ -468,7 +470,8 @@ impl Town {
                 self.clocks[&node].set_off_ms(hours * HOUR_MS).unwrap();
             }
             _ => {
-                let (path, value) = (self.fresh("prod/key"), self.fresh("value"));
+                let path = self.fresh("prod/key");
+                let value = self.fresh("value");
                 self.note(format!("{path} is written"));
                 std::fs::write(self.world.path("value"), &value).unwrap();
                 let operator = self.some(1).remove(0);

@@ -27,7 +27,8 @@ async fn no_account_outlives_a_crash(server: impl Live) {
     if std::env::var_os("SYMBOLON_LEASE_CRASHES").is_none() {
         return println!("skipped: SYMBOLON_LEASE_CRASHES is not set");
     }
-    let (world, relay) = (World::with_a_bot().await, Relay::to(server.address().port).await);
+    let world = World::with_a_bot().await;
+    let relay = Relay::to(server.address().port).await;
     for gateway in ["gw-1", "gw-2"] {
         world.add_database("main", &url_at(&server, relay.port), gateway);
     }
@@ -39,14 +40,13 @@ async fn no_account_outlives_a_crash(server: impl Live) {
         .await
         .unwrap();
     let mut lender = LeaseSession::log_in("main", &record, server.address()).await.unwrap();
-    let (mut ends, mut longest) = (BTreeMap::new(), Duration::ZERO);
+    let mut ends = BTreeMap::new();
+    let mut longest = Duration::ZERO;
     // Whether accounts are left.
     let mut look = async || {
         sleep(Duration::from_secs(2)).await;
-        let (accounts, logins) = (
-            lender.list().await.unwrap(),
-            fs::read_to_string(world.path("logins")).unwrap(),
-        );
+        let accounts = lender.list().await.unwrap();
+        let logins = fs::read_to_string(world.path("logins")).unwrap();
         // MariaDB shows an account while it is being made.
         for account in accounts
             .iter()
@@ -100,7 +100,8 @@ async fn crashes(world: &World, relay: &Relay) -> Started {
         for hits_the_gateway in [false, true] {
             let mut gateway = world.gateway("gw-1").await.0;
             for step in 0.. {
-                let (reached, mut run) = (relay.hold_after(step), world.start(PROGRAM, "run.log"));
+                let reached = relay.hold_after(step);
+                let mut run = world.start(PROGRAM, "run.log");
                 let ended = async {
                     while run.0.try_wait().unwrap().is_none() {
                         sleep(Duration::from_millis(20)).await;

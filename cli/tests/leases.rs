@@ -181,7 +181,8 @@ pub(crate) const SYSTEMCTL: &str = r#"
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_lease_works_as_the_page_says() {
-    let (server, world) = (Server::start().await, World::with_a_bot().await);
+    let server = Server::start().await;
+    let world = World::with_a_bot().await;
     script(&world.path("bin/systemctl"), SYSTEMCTL);
     script(
         &world.path("report"),
@@ -255,7 +256,8 @@ async fn the_first_lease_works_as_the_page_says() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_a_database_again_joins_the_accounts_that_its_roles_lend() {
-    let (server, world) = (Server::start().await, World::with_a_bot().await);
+    let server = Server::start().await;
+    let world = World::with_a_bot().await;
     world.add_database("main", &url(&server), "gw");
     // This is what a restored dump of the roles does to the membership.
     let again = "ALTER ROLE shop RENAME TO old_shop; CREATE ROLE shop LOGIN";
@@ -272,7 +274,8 @@ async fn adding_a_database_again_joins_the_accounts_that_its_roles_lend() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
-    let (server, world) = (Server::start().await, World::with_a_bot().await);
+    let server = Server::start().await;
+    let world = World::with_a_bot().await;
     for gateway in ["gw-1", "gw-2"] {
         world.add_database("main", &url(&server), gateway);
     }
@@ -329,7 +332,9 @@ async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
-    let (server, cache, world) = (Server::start().await, Redis::start().await, World::with_a_bot().await);
+    let server = Server::start().await;
+    let cache = Redis::start().await;
+    let world = World::with_a_bot().await;
     world.put(
         "prod/db",
         format!("postgres://shop:s3cret@{}", server.address()).as_bytes(),
@@ -398,7 +403,9 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other() {
-    let (server, other, mut world) = (Redis::start().await, Redis::start().await, World::with_a_bot().await);
+    let server = Redis::start().await;
+    let other = Redis::start().await;
+    let mut world = World::with_a_bot().await;
     world.add_database("main", &url(&server), "gw-1");
     let (_gateway, port) = world.gateway("gw-1").await;
     world.add_database("other", &url(&other), "gw-1");
@@ -461,7 +468,8 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn several_operators_sign_for_a_new_gateway() {
-    let (server, world) = (Redis::start().await, World::with_a_bot().await);
+    let server = Redis::start().await;
+    let world = World::with_a_bot().await;
     world.ends(
         0,
         "symbolon operator new spiffe://acme/operator/eve --out eve; symbolon operator add eve.pub --signatures 2",

@@ -142,7 +142,8 @@ fn audiences(page: &str, cluster: &str) -> BTreeMap<u16, String> {
 
 /// A new folder with policies holds all that are in force, or is not there: a later `policy apply` takes it for the whole set.
 fn allow_at_each_step(world: &World, platform: &Platform) {
-    let (api, folder) = (format!("GITHUB_API_URL={}", platform.url), world.path("team"));
+    let api = format!("GITHUB_API_URL={}", platform.url);
+    let folder = world.path("team");
     let allow = "allow github:acme/shop --read prod/other --expires 1d --policies team";
     let words: Vec<&str> = [api.as_str(), "symbolon"].into_iter().chain(allow.split(' ')).collect();
     let begin = || {

@@ -38,7 +38,8 @@ impl Serving {
         let mut serve = world.command(&operator, &["mcp", "serve", name]);
         serve.env("SSL_CERT_FILE", world.path("api.pem")).env("LOG", "debug");
         let mut program = serve.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (program.stdin.take().unwrap(), program.stdout.take().unwrap());
+        let input = program.stdin.take().unwrap();
+        let output = program.stdout.take().unwrap();
         let output = BufReader::new(output);
         Self { program, input, output }
     }
@@ -248,7 +249,8 @@ const ECHO: &str = "import base64, json, os, sys\n\
 
 /// A server that has values tells them to nobody, and its messages stay valid.
 pub(crate) fn a_server_cannot_tell_its_values(world: &World) {
-    let (key, pin) = ("tok_9f8e7d6c5b4a39281706", "84619375520846");
+    let key = "tok_9f8e7d6c5b4a39281706";
+    let pin = "84619375520846";
     fs::write(world.path("echo.py"), ECHO).unwrap();
     for (path, value) in [("prod/echo/key", key), ("prod/echo/pin", pin)] {
         world.put(path, value.as_bytes());

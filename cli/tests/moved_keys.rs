@@ -96,7 +96,7 @@ async fn killed_at_any_step_the_key_is_in_the_file_or_in_the_cluster() {
     if !can_trace() {
         return println!("skipped: strace cannot trace here");
     }
-    world.at_each_step(&Vec::from_iter(MOVE.split(' ')), begin, works);
+    world.at_each_step(&MOVE.split(' ').collect::<Vec<_>>(), begin, works);
     world.at_each_step(&["symbolon", "import", ".env", "--undo"], || {}, works);
     for packet in (1..100).step_by(7) {
         begin();

@@ -25,7 +25,8 @@ server.serve_forever()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_message_does_not_hold_up_later_ones_and_a_pause_is_kept() {
-    let (world, port) = (World::with_a_bot().await, free_port());
+    let world = World::with_a_bot().await;
+    let port = free_port();
     fs::write(world.path("receiver.py"), RECEIVER).unwrap();
     let receiver = format!("exec python3 receiver.py {port} >chat 2>/dev/null");
     let _chat = Started(world.line(&receiver).spawn().unwrap());

@@ -54,7 +54,8 @@ impl World {
         assert!(unpacked.unwrap().success(), "{}", packed.display());
         let root = folder.path().join("cluster");
         // Its settings name the folder in which it was made.
-        let (made_in, now_in) = ("/tmp/symbolon-released", folder.path().to_str().unwrap());
+        let made_in = "/tmp/symbolon-released";
+        let now_in = folder.path().to_str().unwrap();
         let settings = [root.join("config"), root.join("tokens")];
         let mut listed = Command::new("grep");
         listed
@@ -428,7 +429,8 @@ fn without_a_quorum(world: &World) {
     for (verb, codes) in verbs {
         let since = Instant::now();
         let output = world.run(&[&["--timeout", "5s"], verb].concat());
-        let (took, code) = (since.elapsed(), output.status.code().unwrap());
+        let took = since.elapsed();
+        let code = output.status.code().unwrap();
         let told = text(&output.stderr);
         assert!(codes.contains(&code), "{verb:?}: {code}: {told}");
         let tails = verb == ["audit", "tail"];

@@ -36,7 +36,8 @@ async fn the_commands_of_the_first_steps_and_of_an_audit_run_as_printed() {
         let operator = world.cluster.paths().identity("op-1");
         let script = format!("set -eu\nset -o pipefail\n{block}");
         let output = world.program(&operator, "bash", &["-c", &script]).output().unwrap();
-        let (told, errors) = (text(&output.stdout), text(&output.stderr));
+        let told = text(&output.stdout);
+        let errors = text(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{block}\n{told}\n{errors}");
         if block.contains("audit search") {
             assert!(!told.trim().is_empty(), "{block}\n{errors}");

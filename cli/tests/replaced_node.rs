@@ -182,7 +182,8 @@ async fn a_node_that_was_away_at_the_change_learns_of_it() {
 async fn a_disk_from_before_a_replacement_a_restart_and_a_move_finds_the_others() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
-    let (disk, backup) = (world.cluster.paths().data(1), world.path("backup"));
+    let disk = world.cluster.paths().data(1);
+    let backup = world.path("backup");
     world.cluster.pause(1).unwrap();
     copy(&disk, &backup);
     world.cluster.resume(1).unwrap();
@@ -325,7 +326,9 @@ async fn the_log_of_a_working_node_is_saved_and_clients_accept_a_restored_cluste
 async fn a_node_that_is_restored_from_before_two_replacements_learns_of_them_from_strangers() {
     let mut world = World::with(Spec::default()).await;
     let paths = world.cluster.paths();
-    let (disk, config, token) = (paths.data(2), paths.config(2), paths.softhsm_conf(2));
+    let disk = paths.data(2);
+    let config = paths.config(2);
+    let token = paths.softhsm_conf(2);
     let program = format!("SOFTHSM2_CONF={token:?} {:?}", world.cluster.binaries().node);
     world.ends(0, &format!("{program} backup --config {config:?} --to 2.tar"));
     for (old, new) in [(3, 4), (1, 5)] {

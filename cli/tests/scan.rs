@@ -16,7 +16,8 @@ pub(crate) const BEGIN: &str = "KEY=sk_live_; KEY+=q7Zk2Lm9Xw4Rt8Bv3Nc6Hd1Fy5Gs0
 /// All that a script prints in a new home folder, which has no cluster.
 #[track_caller]
 fn at_home(script: &str) -> String {
-    let (home, program) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_BIN_EXE_symbolon")));
+    let home = tempfile::tempdir().unwrap();
+    let program = Path::new(env!("CARGO_BIN_EXE_symbolon"));
     let path = format!("{}:/usr/bin:/bin", program.parent().unwrap().display());
     let mut bash = Command::new("bash");
     bash.args(["-euc", &format!("{BEGIN}; mkdir shop; cd shop; {script}")])
@@ -198,13 +199,15 @@ fn of_the_risky_lines_of_leaky_repo_39_are_found() {
     let told = at_home(&format!(
         "tar -xf {archive}; cd leaky-repo; symbolon scan . -o jsonl; cat .leaky-meta/secrets.csv"
     ));
-    let findings = Vec::from_iter(told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
-    let places = BTreeSet::from_iter(
-        findings
-            .iter()
-            .flat_map(|one| one["places"].as_array().unwrap())
-            .filter_map(Value::as_str),
-    );
+    let findings: Vec<_> = told
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+        .collect();
+    let places: BTreeSet<_> = findings
+        .iter()
+        .flat_map(|one| one["places"].as_array().unwrap())
+        .filter_map(Value::as_str)
+        .collect();
     let risky = told
         .lines()
         .filter_map(|line| Some((line.split(',').next()?, line.split(',').nth(1)?.parse().ok()?)));

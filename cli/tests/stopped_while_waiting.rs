@@ -144,7 +144,8 @@ async fn a_node_that_was_just_unsealed_refuses_no_connection() {
     }
 
     // On a busy machine the node may answer too late, but it never turns the operator away.
-    let (identity, start) = (world.cluster.paths().identity("op-1"), Instant::now());
+    let identity = world.cluster.paths().identity("op-1");
+    let start = Instant::now();
     loop {
         let mut unseal = world.command(&identity, &["ceremony", "unseal", "--plain"]);
         let output = unseal.output().unwrap();

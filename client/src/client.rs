@@ -455,7 +455,9 @@ pub(crate) async fn fetch_roster(
     let dialer = Arc::new(Dialer::with_protocol(protocol));
     let mut tasks = JoinSet::new();
     for host in hosts {
-        let (host, throwaway, dialer) = (host.clone(), throwaway.clone(), dialer.clone());
+        let host = host.clone();
+        let throwaway = throwaway.clone();
+        let dialer = dialer.clone();
         let (pinned, within): (Hash, _) = (*genesis, options.within(options.connect_timeout));
         tasks.spawn(async move {
             // No node has index 0: any may answer.

@@ -75,7 +75,9 @@ impl Inner {
             needed = 0;
         }
         let asking = |node: Arc<Node>| {
-            let (inner, command, index) = (self.clone(), command.to_message(), recorded.index());
+            let inner = self.clone();
+            let command = command.to_message();
+            let index = recorded.index();
             async move { inner.query_outcome(node, claimant, command, index).await }
         };
         let mut round = Round::new(self.ranked_nodes(&[claimant]), &self.hedge_delays.confirmations);

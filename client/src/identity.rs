@@ -200,7 +200,8 @@ impl Identity {
         rng.fill_bytes(&mut id);
         loop {
             // aws-lc accepts every generated key; the loop only avoids an error that cannot occur.
-            let (key, secret) = (SigningKey::generate(rng), Secret::random(rng));
+            let key = SigningKey::generate(rng);
+            let secret = Secret::random(rng);
             if let Ok(identity) = Self::assemble(PrincipalId(id), name.clone(), key, secret) {
                 return Ok(identity);
             }

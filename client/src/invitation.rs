@@ -85,7 +85,8 @@ impl Invitation {
     /// Encodes the invitation as a single word, which is a secret until it is used.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
-        let (name, scalar) = (self.identity.name(), self.identity.key().to_scalar());
+        let name = self.identity.name();
+        let scalar = self.identity.key().to_scalar();
         let length = u16::try_from(name.len()).unwrap_or(u16::MAX).to_be_bytes();
         let hosts = self.endpoint.hosts().join(",");
         let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
@@ -123,7 +124,8 @@ impl Invitation {
         let (genesis, rest) = rest.split_first_chunk::<32>()?;
         let (length, rest) = rest.split_first_chunk::<2>()?;
         let (name, hosts) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-        let (name, hosts) = (std::str::from_utf8(name).ok()?, std::str::from_utf8(hosts).ok()?);
+        let name = std::str::from_utf8(name).ok()?;
+        let hosts = std::str::from_utf8(hosts).ok()?;
         let endpoint = format!("symbolon://{hosts}?genesis={}", hex::encode(genesis));
         let key = SigningKey::from_scalar(&Secret::fill(|bytes| bytes.copy_from_slice(scalar))).ok()?;
         let name = SpiffeId::parse(name).ok()?;

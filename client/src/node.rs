@@ -562,7 +562,8 @@ impl LatencyEstimate {
     }
 
     fn record_answer(&self, started: Instant, took: Duration) {
-        let (previous, sample) = (self.decayed_average(started), micros(took));
+        let previous = self.decayed_average(started);
+        let sample = micros(took);
         let average = if previous == 0 {
             sample
         } else {
@@ -659,11 +660,9 @@ mod tests {
     #[test]
     fn a_node_that_failed_is_asked_last_and_a_slow_one_later() {
         let started = Instant::now();
-        let (quick, slow, failed) = (
-            LatencyEstimate::default(),
-            LatencyEstimate::default(),
-            LatencyEstimate::default(),
-        );
+        let quick = LatencyEstimate::default();
+        let slow = LatencyEstimate::default();
+        let failed = LatencyEstimate::default();
         quick.record_answer(started, Duration::from_millis(1));
         slow.record_answer(started, Duration::from_millis(20));
         failed.record_answer(started, Duration::from_micros(10));

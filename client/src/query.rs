@@ -313,10 +313,8 @@ impl Client {
     }
 
     async fn fragments(&self, unproven: bool) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
-        let (kind, within) = (
-            Kind::LostFragments(v1::LostFragmentsRequest { unproven }),
-            self.inner().net.options.request_timeout,
-        );
+        let kind = Kind::LostFragments(v1::LostFragmentsRequest { unproven });
+        let within = self.inner().net.options.request_timeout;
         let mut answers = self.inner().ask_all(kind, within).await;
         answers.sort_by_key(|(node, _)| *node);
         answers
@@ -555,7 +553,9 @@ impl Inner {
         operation: &str,
         kind: impl Fn(Bytes, u64) -> Kind,
     ) -> Result<T, Error> {
-        let (mut min_index, mut fresh_by, mut is_first_round) = (0, None, true);
+        let mut min_index = 0;
+        let mut fresh_by = None;
+        let mut is_first_round = true;
         loop {
             let nonce: [u8; 32] = random::bytes();
             let bytes = encode(kind(Bytes::copy_from_slice(&nonce), min_index));

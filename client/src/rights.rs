@@ -76,15 +76,13 @@ impl Client {
         let known = requests.next().await.and_then(Result::ok).unwrap_or_default();
         let (notify, receiver) = watch::channel(());
         for position in positions {
-            let (client, notify, request) = (
-                self.clone(),
-                notify.clone(),
-                v1::RightsRequest {
-                    known: known.clone(),
-                    wait_ms: WAIT_MS,
-                    news,
-                },
-            );
+            let client = self.clone();
+            let notify = notify.clone();
+            let request = v1::RightsRequest {
+                known: known.clone(),
+                wait_ms: WAIT_MS,
+                news,
+            };
             tokio::spawn(async move {
                 tokio::select! { () = notify.closed() => {}, () = client.poll_for_changes(position, request, &notify) => {} }
             });
@@ -146,7 +144,9 @@ impl Client {
         let inner = self.inner();
         let ask = |node| inner.ask_node::<v1::AttemptsReply>(node, Kind::Attempts(v1::AttemptsRequest {}));
         let mut requests: FuturesUnordered<_> = self.roster().indices().into_iter().map(ask).collect();
-        let (mut attempts, mut answered, mut first_error) = (BTreeMap::new(), 0, None);
+        let mut attempts = BTreeMap::new();
+        let mut answered = 0;
+        let mut first_error = None;
         loop {
             // Any t nodes include one that has refused the attempt.
             let time_limit = if answered < inner.threshold() {

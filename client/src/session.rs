@@ -97,7 +97,8 @@ impl Sessions {
 }
 
 fn create(client: &Inner) -> Result<SealingSession, Error> {
-    let (roster, identity) = (&client.net.roster, &client.net.identity);
+    let roster = &client.net.roster;
+    let identity = &client.net.identity;
     let scope = SessionScope {
         cluster: *roster.cluster.bytes(),
         dealer: *identity.principal().bytes(),

@@ -97,7 +97,8 @@ impl Inner {
 
     /// Builds and signs a command of this principal under `nonce`.
     pub(crate) fn signed_command(&self, nonce: [u8; 32], payload: Payload) -> Result<v1::Command, Error> {
-        let (roster, identity) = (&self.net.roster, &self.net.identity);
+        let roster = &self.net.roster;
+        let identity = &self.net.identity;
         let life_ms = u64::try_from(self.net.options.command_life.as_millis()).unwrap_or(u64::MAX);
         let expires_ms = self.clock.now_ms().saturating_add(life_ms);
         let body =
@@ -141,7 +142,9 @@ impl Inner {
         let until = Instant::now() + within;
         // Reserve time to learn whether the write is committed, in case too few nodes confirm the requested level.
         let confirmed_until = until - TOLD_WITHIN.min(within / 4);
-        let (mut may_be_proposed, mut pause, mut requested_level) = (false, RETRY_PAUSE, level);
+        let mut may_be_proposed = false;
+        let mut pause = RETRY_PAUSE;
+        let mut requested_level = level;
         let mut inner = Arc::clone(self);
         loop {
             let bytes = encode_submission(command, requested_level);

@@ -13,7 +13,8 @@ impl Client {
     /// # Errors
     /// As [`Client::list`].
     pub async fn secrets_below(&self, folder: &str) -> Result<Vec<Path>, Error> {
-        let (mut paths, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+        let mut paths = Vec::new();
+        let mut folders = vec![folder.to_owned()];
         while let Some(folder) = folders.pop() {
             let mut after = String::new();
             loop {

@@ -193,7 +193,8 @@ mod tests {
     #[test]
     fn of_two_refusals_the_one_decided_on_the_later_state_is_told() {
         let final_code = |first, second| error_from_failures(&SUMMARY, vec![(1, first), (2, second)], vec![]).code;
-        let (denied, absent) = (|at| refused_at(at, Code::Denied), |at| refused_at(at, Code::NotFound));
+        let denied = |at| refused_at(at, Code::Denied);
+        let absent = |at| refused_at(at, Code::NotFound);
         assert_eq!(
             final_code(denied(5), absent(9)),
             Code::NotFound,

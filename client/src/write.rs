@@ -216,10 +216,13 @@ impl Inner {
         options: &PutOptions,
         cached: &mut Option<ResolvedPath>,
     ) -> Result<Put, Error> {
-        let (mut conflicts, mut sessions, mut expired) = (0, 0, 0);
+        let mut conflicts = 0;
+        let mut sessions = 0;
+        let mut expired = 0;
         // Whether only one node has named the latest version. It may lag or lie, so t nodes are asked before its answer leads
         // to an error.
-        let (mut is_from_one_node, mut needs_quorum) = (false, false);
+        let mut is_from_one_node = false;
+        let mut needs_quorum = false;
         // That node's answer, and the refusal that followed.
         let mut unconfirmed_refusal: Option<(ResolvedPath, Error)> = None;
         loop {
@@ -311,7 +314,8 @@ impl Inner {
             return Ok(AttemptResult::Refused(Error::new(Code::Malformed, message)));
         };
         let lease = self.sessions.lease(self).await?;
-        let (roster, identity) = (&self.net.roster, &self.net.identity);
+        let roster = &self.net.roster;
+        let identity = &self.net.identity;
         let author = identity.principal();
         let write = Write {
             cluster: roster.cluster.bytes(),
@@ -332,7 +336,8 @@ impl Inner {
             &session,
         )
         .map_err(|error| Error::new(Code::Internal, format!("cannot write {path}: {error}")))?;
-        let (write_nonce, record_hash) = (dealt.write_nonce, dealt.record_hash);
+        let write_nonce = dealt.write_nonce;
+        let record_hash = dealt.record_hash;
         let mut put = self.put_message(path, resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
         put.cas = options.cas.is_some();

@@ -155,7 +155,8 @@ async fn an_invalid_cached_roster_is_ignored() {
 
 #[tokio::test]
 async fn a_cluster_with_another_genesis_is_refused_and_sees_no_identity() {
-    let (cluster, other) = (Cluster::start(3).await, Cluster::start(3).await);
+    let cluster = Cluster::start(3).await;
+    let other = Cluster::start(3).await;
     // The hosts of one cluster, the hash of the other.
     let hosts: Vec<_> = other.roster.nodes.iter().map(|node| node.address.clone()).collect();
     let wrong = endpoint(&hosts, &cluster.roster);
@@ -312,13 +313,11 @@ async fn an_older_boot_than_was_seen_is_refused() {
     let met = Arc::new(AtomicUsize::new(0));
     let cluster = Cluster::start_with(3, |index, keys| {
         if index == 1 {
-            let (older, met) = (
-                NodeKeys {
-                    boot_counter: keys.boot_counter - 1,
-                    ..keys.clone()
-                },
-                met.clone(),
-            );
+            let older = NodeKeys {
+                boot_counter: keys.boot_counter - 1,
+                ..keys.clone()
+            };
+            let met = met.clone();
             keys.hello = Some(Arc::new(move |hello| {
                 if met.fetch_add(1, Ordering::SeqCst) > 0 {
                     let roster = symbolon_wire::Message::encode_to_vec(&hello.rosters[0]);

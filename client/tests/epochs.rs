@@ -76,7 +76,8 @@ impl Changed {
             let bytes: [u8; 32] = fragment[..32].try_into().unwrap();
             Scalar::from_repr(bytes.into()).unwrap()
         };
-        let (second, third) = (scalar(&self.fragments[&2]), scalar(&self.fragments[&3]));
+        let second = scalar(&self.fragments[&2]);
+        let third = scalar(&self.fragments[&3]);
         // Two fragments lie on a line, so the fourth continues the step from the second to the third.
         let old = [(2_u16, second), (3, third), (4, third + third - second)];
         let turn = Scalar::from(123_456_789_u64);
@@ -87,7 +88,8 @@ impl Changed {
             (node, fragment)
         });
         let mut version = self.version.clone();
-        let (roster, stored) = (&self.after.roster, &mut version.stored);
+        let roster = &self.after.roster;
+        let stored = &mut version.stored;
         (stored.epoch, stored.roster_hash) = (roster.version, roster.hash.to_vec().into());
         (stored.commitments, stored.z) = (Vec::new(), Vec::new());
         stored.resharing = Some(v1::Resharing { batch: 9, attempt: 2 });

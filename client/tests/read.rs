@@ -601,7 +601,9 @@ async fn concurrent_reads_blame_no_honest_node_and_never_go_back() {
     let acknowledged = Arc::new(AtomicU64::new(1));
     let done = Arc::new(AtomicBool::new(false));
     let writing = {
-        let (cluster, acknowledged, done) = (cluster.clone(), acknowledged.clone(), done.clone());
+        let cluster = cluster.clone();
+        let acknowledged = acknowledged.clone();
+        let done = done.clone();
         tokio::spawn(async move {
             while !done.load(Ordering::SeqCst) {
                 let put = writer.put(PATH, b"value", PutOptions::default()).await.unwrap();
@@ -618,7 +620,8 @@ async fn concurrent_reads_blame_no_honest_node_and_never_go_back() {
     };
     let mut reads = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let (client, acknowledged) = (client.clone(), acknowledged.clone());
+        let client = client.clone();
+        let acknowledged = acknowledged.clone();
         reads.spawn(async move {
             for _ in 0..100 {
                 let known = acknowledged.load(Ordering::SeqCst);

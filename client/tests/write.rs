@@ -96,7 +96,8 @@ async fn writes_to_many_paths_at_once_share_one_session() {
 #[tokio::test]
 async fn compare_and_set_writes_only_after_the_version_it_names() {
     let cluster = Cluster::start(3).await;
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     assert_eq!(client.put(PATH, b"v", cas(3)).await.unwrap_err().code, Code::Conflict);
     assert_eq!(client.put(PATH, b"v", cas(0)).await.unwrap().version, 1);
     assert_eq!(other.put(PATH, b"v", cas(0)).await.unwrap_err().code, Code::Conflict);
@@ -108,7 +109,8 @@ async fn compare_and_set_writes_only_after_the_version_it_names() {
 #[tokio::test]
 async fn a_conflict_without_compare_and_set_makes_a_wholly_new_write() {
     let cluster = Cluster::start(3).await;
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     client.put(PATH, b"one", PutOptions::default()).await.unwrap();
     other.put(PATH, b"two", PutOptions::default()).await.unwrap();
     // `client` believes that version 1 is the latest.
@@ -526,7 +528,8 @@ async fn a_node_that_does_not_say_what_it_recorded_is_soon_asked_last() {
         for _ in 0..2 {
             client.put(PATH, b"value", PutOptions::default()).await.unwrap();
         }
-        let (took, waits) = (ten().await, options().spare_delay * 5);
+        let took = ten().await;
+        let waits = options().spare_delay * 5;
         assert!(
             took < usual * 2 + waits,
             "{took:?} with node {silent} silent, {usual:?} without"
@@ -538,7 +541,8 @@ async fn a_node_that_does_not_say_what_it_recorded_is_soon_asked_last() {
 async fn an_error_with_a_log_index_is_a_recorded_outcome() {
     let cluster = Cluster::start(3).await;
     cluster.all_behave(|node| node.refuses_as_errors = true);
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     client.put(PATH, b"one", PutOptions::default()).await.unwrap();
     other.put(PATH, b"two", PutOptions::default()).await.unwrap();
     let submits = || (1..=3).map(|node| cluster.count(node, "submit")).sum::<usize>();
@@ -765,7 +769,9 @@ async fn an_early_refusal_of_a_large_write_reaches_the_caller() {
     cluster.all_behave(|node| node.refuses_from = Some((64 * 1024, refusal.clone())));
     let value = vec![7; 512 * 1024];
     let writes = (0..8).map(|number| {
-        let (client, value, path) = (&client, &value, format!("prod/large/{number}"));
+        let client = &client;
+        let value = &value;
+        let path = format!("prod/large/{number}");
         async move { client.put(&path, value, PutOptions::default()).await }
     });
     for written in futures::future::join_all(writes).await {

@@ -138,7 +138,8 @@ impl StateAdapter {
         let load_meta = |slot| -> Result<Option<SnapshotMeta>, StoreFault> {
             Ok(shared.store.slot(slot)?.and_then(|bytes| SnapshotMeta::decode(&bytes)))
         };
-        let (current, marked) = (load_meta(Slot::Snapshot)?, load_meta(Slot::Mark)?);
+        let current = load_meta(Slot::Snapshot)?;
+        let marked = load_meta(Slot::Mark)?;
         // A crash between the installation of a received snapshot and its adoption leaves an older one here. openraft
         // starts only with a snapshot of all that the log lacks; without any, it builds one.
         let applied = self.applied.as_ref().map(|state| state.last);
@@ -210,7 +211,8 @@ impl StateAdapter {
         let mut overlay = Overlay::over(&*view, std::mem::take(&mut self.record_cache));
         for entry in batch {
             let (kind, payload) = kind_and_bytes(&entry.payload);
-            let (term, index) = (term_of(&entry.log_id), entry.log_id.index);
+            let term = term_of(&entry.log_id);
+            let index = entry.log_id.index;
             chain = chain::step(&chain, term, index, kind, &payload);
             let committed = Committed {
                 term,
@@ -338,7 +340,8 @@ impl StateAdapter {
 impl Shared {
     /// Computes the state root of a mark while more entries are applied, then announces it.
     fn describe_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
-        let (shared, incarnation) = (Arc::downgrade(self), self.incarnation);
+        let shared = Arc::downgrade(self);
+        let incarnation = self.incarnation;
         let guard = self.progress.describe();
         let mut describing = self.describing.lock();
         // Finished tasks take memory until they are joined.

@@ -40,7 +40,9 @@ pub fn step(before: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8
     } else {
         payload
     };
-    let (term, index, kind) = (term.to_be_bytes(), index.to_be_bytes(), kind.to_be_bytes());
+    let term = term.to_be_bytes();
+    let index = index.to_be_bytes();
+    let kind = kind.to_be_bytes();
     hash_enc(&[LABEL_STEP, before, &term, &index, &kind, &sha256(payload)])
 }
 

@@ -269,7 +269,9 @@ impl Request {
         let mut reader = Reader::open(frame)?;
         let request = match reader.u8()? {
             1 => {
-                let (vote, previous, commit) = (reader.vote()?, reader.optional_log_id()?, reader.optional_log_id()?);
+                let vote = reader.vote()?;
+                let previous = reader.optional_log_id()?;
+                let commit = reader.optional_log_id()?;
                 let count = reader.count(APPEND_ENTRIES_MAX)?;
                 let mut entries = Vec::with_capacity(count);
                 for _ in 0..count {
@@ -291,7 +293,8 @@ impl Request {
             2 => Self::Vote(reader.ballot()?),
             3 => Self::PreVote(reader.ballot()?),
             5 => {
-                let (vote, transfer) = (reader.vote()?, reader.u64()?);
+                let vote = reader.vote()?;
+                let transfer = reader.u64()?;
                 let meta = reader.bytes(META_BYTES_MAX)?;
                 let meta = Box::new(SnapshotMeta::decode(&meta).ok_or(Malformed::SnapshotMeta)?);
                 Self::Offer {
@@ -302,7 +305,9 @@ impl Request {
                 }
             }
             6 => {
-                let (transfer, number, last) = (reader.u64()?, reader.u32()?, reader.flag()?);
+                let transfer = reader.u64()?;
+                let number = reader.u32()?;
+                let last = reader.flag()?;
                 let count = reader.count(CHUNK_RECORDS_MAX)?;
                 let mut records = Vec::with_capacity(count);
                 for _ in 0..count {
@@ -490,7 +495,8 @@ impl Reader {
     }
 
     fn vote(&mut self) -> Result<Vote, Malformed> {
-        let (term, node) = (self.u64()?, self.u64()?);
+        let term = self.u64()?;
+        let node = self.u64()?;
         Ok(if self.flag()? {
             Vote::new_committed(term, node)
         } else {
@@ -686,7 +692,8 @@ mod tests {
             last: None,
         };
         let supersedes = |request: Request, own: &Vote| request.superseding_vote(own).is_some();
-        let (candidate, voted) = (Vote::new(3, 1), Vote::new(3, 2));
+        let candidate = Vote::new(3, 1);
+        let voted = Vote::new(3, 2);
         assert!(supersedes(append(Vote::new_committed(3, 2)), &candidate));
         assert!(!supersedes(append(Vote::new_committed(3, 2)), &voted), "it was elected");
         assert!(!supersedes(

@@ -255,7 +255,8 @@ impl Consensus {
             reserve_limit: crate::receive::reserve_limit(),
             counted_votes: parking_lot::Mutex::default(),
         };
-        let (leader_changed, mut metrics) = (Arc::new(Notify::new()), raft.server_metrics());
+        let leader_changed = Arc::new(Notify::new());
+        let mut metrics = raft.server_metrics();
         let signal = Arc::clone(&leader_changed);
         // The task exits when openraft stops.
         tokio::spawn(async move {

@@ -450,7 +450,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_receiver_that_keeps_naming_later_leaders_is_soon_ignored() {
-        let (peer, own) = (peer(Reply::Taken), Vote::new_committed(5, 1));
+        let peer = peer(Reply::Taken);
+        let own = Vote::new_committed(5, 1);
         let later = Vote::new_committed(6, 3);
         assert_eq!(peer.vote_to_follow(own, own).unwrap(), own);
         let accepted = (0..100).filter(|_| peer.vote_to_follow(later, own).is_ok()).count();

@@ -124,7 +124,8 @@ impl LeaderProgress {
 
     /// Returns the commit position to pass to openraft if the leader claims `claimed`.
     fn committed(&self, vote: &Vote, claimed: Option<LogId>) -> Option<LogId> {
-        let (claimed, last_durable) = (claimed?, self.last_durable?);
+        let claimed = claimed?;
+        let last_durable = self.last_durable?;
         if claimed.index >= last_durable.index {
             Some(last_durable)
         } else if claimed.index >= self.leader_term_start {
@@ -231,7 +232,8 @@ impl Receiver {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         own: Vote,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refusal> {
-        let (vote, last) = (rpc.vote, rpc.entries.last().map(|entry| entry.log_id));
+        let vote = rpc.vote;
+        let last = rpc.entries.last().map(|entry| entry.log_id);
         self.wait_for_earlier_frames(&vote, rpc.prev_log_id).await;
         let mut leader_progress = self.leader_progress.lock().await;
         if leader_progress.contradicted == Some(vote) {
@@ -282,7 +284,8 @@ impl Receiver {
             leader_progress.leader_term_start = leader_progress.leader_term_start.min(first.index);
         }
         rpc.leader_commit = leader_progress.committed(&vote, rpc.leader_commit);
-        let (reached, generation) = (last.or(rpc.prev_log_id), leader_progress.generation);
+        let reached = last.or(rpc.prev_log_id);
+        let generation = leader_progress.generation;
         let mut response = pin!(self.raft.append_entries(rpc));
         // One poll puts it into openraft's queue, which has room for all frames that members may have in flight.
         let first_poll = futures::poll!(response.as_mut());

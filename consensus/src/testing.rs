@@ -48,7 +48,8 @@ where
     fn build(&self) -> impl Future<Output = Result<(G, LogAdapter, StateAdapter), StorageError<TypeConfig>>> + Send {
         let (guard, store) = (self.0)();
         let built = || {
-            let (progress, fault) = (Arc::new(Progress::default()), Arc::new(FaultCell::default()));
+            let progress = Arc::new(Progress::default());
+            let fault = Arc::new(FaultCell::default());
             let log = LogAdapter::open(Arc::clone(&store), Arc::clone(&progress), Arc::clone(&fault))?;
             let (state, _marks) = StateAdapter::open(OpenArgs {
                 store: Arc::clone(&store),

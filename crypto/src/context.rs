@@ -273,7 +273,11 @@ mod tests {
 
     #[test]
     fn every_field_of_the_value_context_changes_its_hash() {
-        let (a, b, c, d, nonce) = ([1; 16], [2; 16], [3; 16], [4; 16], [5; 32]);
+        let a = [1; 16];
+        let b = [2; 16];
+        let c = [3; 16];
+        let d = [4; 16];
+        let nonce = [5; 32];
         let base = ValueContext {
             cluster: &a,
             tenant: &b,
@@ -304,7 +308,9 @@ mod tests {
 
     #[test]
     fn every_field_of_the_sharing_context_changes_its_hash() {
-        let (vctx, roster_hash, dealer) = ([1; 32], [2; 32], [3; 16]);
+        let vctx = [1; 32];
+        let roster_hash = [2; 32];
+        let dealer = [3; 16];
         let base = SharingContext {
             vctx: &vctx,
             epoch: 0,

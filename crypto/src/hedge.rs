@@ -63,7 +63,8 @@ impl Hedge {
         secret: &Id,
         version: u64,
     ) -> Seed {
-        let (random, counter) = (Secret::<32>::random(rng), self.next_counter());
+        let random = Secret::<32>::random(rng);
+        let counter = self.next_counter();
         let value_hash = Zeroizing::new(sha256(value));
         Seed(Prk::extract_enc(
             WRITE_LABEL,
@@ -81,7 +82,8 @@ impl Hedge {
 
     /// Returns the seed of one sealing session.
     pub(crate) fn session_seed(&self, rng: &mut (impl CryptoRng + ?Sized), scope: &SessionScope) -> Seed {
-        let (random, counter) = (Secret::<32>::random(rng), self.next_counter());
+        let random = Secret::<32>::random(rng);
+        let counter = self.next_counter();
         Seed(Prk::extract_enc(
             SESSION_LABEL,
             &[

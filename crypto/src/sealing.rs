@@ -275,7 +275,9 @@ mod tests {
     }
 
     fn session(scope: SessionScope) -> SealingSession {
-        let (one, two, three) = (pair(1).public_key(), pair(2).public_key(), pair(3).public_key());
+        let one = pair(1).public_key();
+        let two = pair(2).public_key();
+        let three = pair(3).public_key();
         let hedge = Hedge::new(Secret::fill(|b| b.fill(1)));
         SealingSession::create(
             &mut ChaCha20Rng::seed_from_u64(1),
@@ -371,7 +373,8 @@ mod tests {
 
     #[test]
     fn every_input_of_a_fragment_key_changes_it() {
-        let (one, two) = (Secret::fill(|b| b.fill(1)), Secret::fill(|b| b.fill(2)));
+        let one = Secret::fill(|b| b.fill(1));
+        let two = Secret::fill(|b| b.fill(2));
         let key = fragment_key(&one, &[1; 32], &[2; 32], 1);
         assert!(!key.ct_eq(&fragment_key(&two, &[1; 32], &[2; 32], 1)));
         assert!(!key.ct_eq(&fragment_key(&one, &[9; 32], &[2; 32], 1)));

@@ -94,7 +94,8 @@ mod tests {
     fn a_log_is_followed_forward_through_every_pair_of_sizes() {
         for old in 1..20 {
             for new in old + 1..24 {
-                let (known, offered) = (head(old, HONEST), head(new, HONEST));
+                let known = head(old, HONEST);
+                let offered = head(new, HONEST);
                 let honest = judge(Some(known), Some(known), offered, &proof(old, new, HONEST));
                 assert_eq!(honest, Judged::Extends, "{old} to {new}");
                 // The same sizes, but one leaf below the old size differs.
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_proof_from_another_head_is_not_accepted() {
-        let (known, offered) = (Some(head(9, HONEST)), head(12, HONEST));
+        let known = Some(head(9, HONEST));
+        let offered = head(12, HONEST);
         assert_eq!(judge(known, None, offered, &proof(9, 12, HONEST)), Judged::OtherStart);
         let start = Some(head(8, HONEST));
         assert_eq!(judge(known, start, offered, &proof(8, 12, HONEST)), Judged::OtherStart);

@@ -363,7 +363,8 @@ fn a_retry_with_changed_bytes_never_reuses_a_key() {
 #[test]
 fn two_writes_of_one_process_share_nothing_though_the_generator_repeats() {
     let bound = common::bound(&[1, 2, 3]);
-    let (session, hedge) = (session(&bound, &pairs(3), 1), hedge());
+    let session = session(&bound, &pairs(3), 1);
+    let hedge = hedge();
     let write = write(&bound, "text/plain");
     let dealt: Vec<Dealt> = (0..4)
         .map(|_| {
@@ -388,7 +389,8 @@ fn two_writes_of_one_process_share_nothing_though_the_generator_repeats() {
 #[test]
 fn fragments_of_two_dealings_of_one_value_do_not_mix() {
     let bound = common::bound(&[1, 2, 3]);
-    let (session, hedge) = (session(&bound, &pairs(3), 1), hedge());
+    let session = session(&bound, &pairs(3), 1);
+    let hedge = hedge();
     let write = write(&bound, "text/plain");
     let worlds: Vec<World> = (0..2)
         .map(|_| {
@@ -416,7 +418,8 @@ fn fragments_of_two_dealings_of_one_value_do_not_mix() {
         .collect();
     let sharing = sharing(&worlds[0].bound);
     let first = dealing(&worlds[0].bound, &sharing, &worlds[0].dealt);
-    let (own, foreign) = (worlds[0].fragment(0), copy(&worlds[1].fragment(1)));
+    let own = worlds[0].fragment(0);
+    let foreign = copy(&worlds[1].fragment(1));
     let mixed = [(1, &own), (2, &foreign)];
     let table = LagrangeTable::new(&sharing);
     let unlocked = first.unlock(&table, &mixed);

@@ -18,7 +18,8 @@ fn aead_agrees_with_the_portable_one(provider: &dyn Provider) {
     for length in [0, 1, 15, 16, 17, 64, 1000, 67_584] {
         let plain: Vec<u8> = (0..length).map(|i: u32| i as u8).collect();
         for aad in [&b""[..], &[1; 13], &[2; 100]] {
-            let (mut ours, mut reference) = (plain.clone(), plain.clone());
+            let mut ours = plain.clone();
+            let mut reference = plain.clone();
             provider.seal_in_place(&key(1), &NONCE, aad, &mut ours).unwrap();
             symbolon_crypto::provider::Aead::seal_in_place(&Portable, &key(1), &NONCE, aad, &mut reference).unwrap();
             assert_eq!(ours, reference, "{length} bytes");

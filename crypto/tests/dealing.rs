@@ -480,7 +480,9 @@ fn repeated_unknown_or_too_many_nodes_are_not_combined() {
     let sharing = sharing(&bound);
     let dealing = dealing(&bound, &sharing, &dealt);
     let table = LagrangeTable::new(&sharing);
-    let (one, two, three) = (&fragments[0].1, &fragments[1].1, &fragments[2].1);
+    let one = &fragments[0].1;
+    let two = &fragments[1].1;
+    let three = &fragments[2].1;
     let unlock = |fragments: &[(u16, &Fragment)]| dealing.unlock(&table, fragments).map(|_| ()).unwrap_err();
     assert_eq!(
         unlock(&[(1, one), (1, one)]),

@@ -83,7 +83,8 @@ fn bytes(scalar: &Scalar) -> [u8; 32] {
 
 /// The value at `x` of the polynomial with these coefficients, lowest first.
 fn at(coefficients: &[Scalar], x: u16) -> Scalar {
-    let (mut power, x) = (Scalar::ONE, Scalar::from(u64::from(x)));
+    let mut power = Scalar::ONE;
+    let x = Scalar::from(u64::from(x));
     let mut sum = Scalar::ZERO;
     for coefficient in coefficients {
         sum += *coefficient * power;
@@ -125,7 +126,8 @@ impl Story {
         let session = SealingSession::create(&mut rng, &hedge, scope, &nodes).unwrap();
         let t = fragment.number("t");
         let sharing = Sharing::new(scope.epoch, scope.roster_hash, n, t, indices.clone()).unwrap();
-        let (tenant, id) = (fragment.array("tenant"), fragment.array("secret"));
+        let tenant = fragment.array("tenant");
+        let id = fragment.array("secret");
         let version = fragment.number("version");
         let write = Write {
             cluster: &scope.cluster,
@@ -175,7 +177,8 @@ impl Story {
 
     /// Opens the fragments as each node does: decapsulates, derives its key, opens and checks.
     fn fragments(&self) -> Vec<(u16, Fragment, Secret<32>)> {
-        let (dealing, session) = (self.dealing(), session_id(&self.scope, self.session.ciphertexts()));
+        let dealing = self.dealing();
+        let session = session_id(&self.scope, self.session.ciphertexts());
         let open = |(place, &index): (usize, &u16)| {
             let shared = self.pairs[place].decapsulate(&self.session.ciphertexts()[place]);
             let key = fragment_key(&shared, &session, dealing.dd(), index);
@@ -189,7 +192,8 @@ impl Story {
 
 #[test]
 fn the_example_of_the_fragment_specification_is_true() {
-    let (example, sealing) = (Example::of(FRAGMENT), Example::of(SEALING));
+    let example = Example::of(FRAGMENT);
+    let sealing = Example::of(SEALING);
     let story = Story::tell(&example, &sealing);
     for shared in ["cluster", "epoch", "roster hash", "client secret"] {
         example.agrees(&sealing, shared);
@@ -287,7 +291,8 @@ fn the_example_of_the_fragment_specification_is_true() {
 
 #[test]
 fn the_example_of_the_sealing_specification_is_true() {
-    let (example, fragment) = (Example::of(SEALING), Example::of(FRAGMENT));
+    let example = Example::of(SEALING);
+    let fragment = Example::of(FRAGMENT);
     let story = Story::tell(&fragment, &example);
     let scope = &story.scope;
     let prk = seed(
@@ -334,7 +339,8 @@ fn the_example_of_the_sealing_specification_is_true() {
     }
 
     let node: u16 = example.number("node");
-    let (k_token, state_key) = (secret(example.array("K_token")), secret(example.array("state key")));
+    let k_token = secret(example.array("K_token"));
+    let state_key = secret(example.array("state key"));
     let kek = own::kek(&k_token, None, &scope.cluster, node, example.number("generation"));
     example.shows("KEK", kek.expose());
     example.shows("wrapped state key", own::wrap(&kek, &state_key).unwrap());

@@ -58,7 +58,8 @@ impl Gateway {
             .await;
         let problem = match &created {
             Ok(Created { missing, .. }) => missing.first().map(|first| {
-                let (count, first) = (missing.len(), line(&told(first.clone())));
+                let count = missing.len();
+                let first = line(&told(first.clone()));
                 format!(
                     "makes leases of {} without {count} of its privileges: {first}",
                     lease_id.role
@@ -125,7 +126,8 @@ impl Gateway {
                 .authorize_operator(token, database, &lease_id.revocation_mark())
                 .map(|()| None)?,
         };
-        let (served, arguments) = (self.served(database)?, (&lease_id.id, holder));
+        let served = self.served(database)?;
+        let arguments = (&lease_id.id, holder);
         let until = Instant::now() + DATABASE_TIMEOUT;
         served
             .run_queued(until, &arguments, |lender, (id, holder)| {

@@ -86,8 +86,9 @@ pub async fn serve(
             gateway.contact.name
         ));
     }
-    let (records_changed, rotation_added, known_rotations) =
-        (Notify::new(), Notify::new(), Mutex::new(BTreeSet::new()));
+    let records_changed = Notify::new();
+    let rotation_added = Notify::new();
+    let known_rotations = Mutex::new(BTreeSet::new());
     let changed = |path: &str| match path.starts_with(ROTATIONS) {
         // Only a new rotation matters, because the gateway's own work changes the existing records.
         true if known_rotations.lock().insert(path.to_owned()) => rotation_added.notify_one(),
@@ -177,7 +178,8 @@ impl Gateway {
     }
 
     async fn refresh_continuously(self: &Arc<Self>, changed: &Notify) -> Infallible {
-        let (mut entered, mut last_error_code) = (BTreeSet::new(), None);
+        let mut entered = BTreeSet::new();
+        let mut last_error_code = None;
         loop {
             tokio::select! {
                 () = changed.notified() => sleep(DEBOUNCE_DELAY).await,
@@ -248,7 +250,8 @@ impl Gateway {
         if let Some((served, _)) = databases.get(name) {
             return served.update(version, record);
         }
-        let (served, mut sweeper) = (Arc::new(ServedDatabase::new(name, version, record)), JoinSet::new());
+        let served = Arc::new(ServedDatabase::new(name, version, record));
+        let mut sweeper = JoinSet::new();
         sweeper.spawn(sweep(Arc::clone(self), Arc::clone(&served)));
         databases.insert(name.to_owned(), (served, sweeper));
         (self.tell)(&format!("{} serves {name} at {}", self.contact.name, self.contact.url));

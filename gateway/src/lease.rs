@@ -128,7 +128,8 @@ impl Lease {
     /// Renews the lease after half of each TTL, and checks with the nodes, at least at the interval `every`, that
     /// access is still allowed. Returns the reason why the lease cannot continue. The caller must then revoke it.
     pub async fn keep(&mut self, mut rights: Rights, every: Duration, tell: Tell) -> Error {
-        let (mut renew_at, mut has_failed) = (Instant::now() + FIRST_RENEWAL_DELAY, false);
+        let mut renew_at = Instant::now() + FIRST_RENEWAL_DELAY;
+        let mut has_failed = false;
         loop {
             rights
                 .changed(with_jitter(every).min(renew_at.saturating_duration_since(Instant::now())))

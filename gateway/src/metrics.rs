@@ -69,7 +69,8 @@ pub(crate) fn of_gateway(gateway: &Gateway) -> String {
     let [mut up, mut begun, mut states, mut stuck] = [const { Vec::new() }; 4];
     for (name, (served, _)) in &*gateway.databases.lock() {
         let database_report = served.last_seen.lock();
-        let (database, leases) = (("database", name.as_str()), database_report.listing().leases);
+        let database = ("database", name.as_str());
+        let leases = database_report.listing().leases;
         up.push((labels(&[database]), u64::from(database_report.list_error.is_none())));
         begun.push((labels(&[database]), database_report.begun));
         let state = |lease: &Listed| match (&lease.stuck, lease.left_s) {

@@ -107,7 +107,11 @@ impl Rights {
         ];
         for (id, actions, condition) in permits {
             let Some(condition) = condition else { continue };
-            let actions = Vec::from_iter(actions.iter().map(|action| format!("Action::\"{action}\""))).join(", ");
+            let actions = actions
+                .iter()
+                .map(|action| format!("Action::\"{action}\""))
+                .collect::<Vec<_>>()
+                .join(", ");
             let _ = write!(
                 text,
                 "\n@id(\"gateway-{}-{id}\")\npermit(\n  principal == Gateway::\"{}\",\n  action in [{actions}],\n  resource\n) when {{ {condition} }};\n",

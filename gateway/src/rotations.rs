@@ -52,7 +52,8 @@ impl Times {
 /// # Errors
 /// Fails if the nodes deny access or do not answer.
 pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
-    let (cluster, mut all) = (Cluster::new(client.clone()), Vec::new());
+    let cluster = Cluster::new(client.clone());
+    let mut all = Vec::new();
     for record in client.secrets_below(ROTATIONS).await? {
         let path = record
             .as_str()

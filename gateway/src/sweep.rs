@@ -99,7 +99,10 @@ async fn orphaned_accounts(gateway: &Gateway, database: &str, mut held: Vec<Acco
     let Ok(Ok(live)) = timeout(DEPENDENCY_TIMEOUT, gateway.live_principals()).await else {
         return Vec::new();
     };
-    let live = BTreeMap::from_iter(live.iter().map(|principal| (hex::encode(&principal.id), principal)));
+    let live: BTreeMap<_, _> = live
+        .iter()
+        .map(|principal| (hex::encode(&principal.id), principal))
+        .collect();
     let is_active = |holder: Holder| {
         let role = format!("{}/{}", path_of(database), holder.role);
         live.get(&holder.principal).is_some_and(|principal| {

@@ -215,10 +215,12 @@ fn verify_archive(staging: &Path, packed: &Path) -> io::Result<()> {
             continue;
         }
         let mut file = io::BufReader::new(File::open(staging.join(entry.path()?))?);
-        let (mut archived, mut original) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
+        let mut archived = vec![0; 64 * 1024];
+        let mut original = vec![0; 64 * 1024];
         loop {
             let length = entry.read(&mut archived)?;
-            let (read, expected) = (archived.get(..length), original.get_mut(..length).ok_or_else(differs)?);
+            let read = archived.get(..length);
+            let expected = original.get_mut(..length).ok_or_else(differs)?;
             file.read_exact(expected)?;
             if read != Some(&*expected) {
                 return Err(differs());

@@ -333,7 +333,8 @@ impl Config {
             .entry("address")
             .or_insert_with(|| self.advertised_address().into());
         let nothing = toml::Table::new();
-        let (mut plain, mut nested) = (String::new(), String::new());
+        let mut plain = String::new();
+        let mut nested = String::new();
         for (name, value) in &table {
             let toml::Value::Table(inner) = value else {
                 plain.push_str(&line(name, value, explicit));

@@ -55,7 +55,8 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
 }
 
 async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
-    let (store, copy) = (Arc::clone(&member.store), data.join(COPY_DIR));
+    let store = Arc::clone(&member.store);
+    let copy = data.join(COPY_DIR);
     let made = tokio::task::spawn_blocking(move || store.copy(&copy)).await;
     let reply = match made.map_err(io::Error::other)? {
         Ok(()) => "made".to_owned(),

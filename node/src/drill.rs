@@ -116,7 +116,9 @@ fn fragments(store: &Store, holder: &Holder) -> Result<Fragments, DrillError> {
     let (reader, local) = (store.reader(), store.local());
     let view = ViewAdapter::new(&reader);
     let now_ms = Clock::read(&view)?.log_time_ms();
-    let (mut counts, mut broken, mut after) = (Fragments::default(), 0, None);
+    let mut counts = Fragments::default();
+    let mut broken = 0;
+    let mut after = None;
     loop {
         let page = query::all_versions(&view, after, PAGE_SIZE)?;
         let Some((last, _)) = page.last() else { break };

@@ -14,7 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls the other nodes for later rosters until the member stops.
 pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash) {
-    let (version, options) = (member.roster.version, Options::default());
+    let version = member.roster.version;
+    let options = Options::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let unknown_peers = peers.take_unknown_peers();

@@ -198,7 +198,8 @@ impl Peers {
     /// moved, the last resorts are the address that it last connected from, and the hosts of the cluster's address.
     /// Each address gets a short head start over the next.
     async fn dial(&self, node: u16, peer: &Peer) -> Option<Connection> {
-        let (mut addresses, mut failures) = (Vec::new(), vec!["it has no address".to_owned()]);
+        let mut addresses = Vec::new();
+        let mut failures = vec!["it has no address".to_owned()];
         let listed = resolve(&peer.address, &mut addresses, &mut failures).await;
         addresses.extend(self.came_from.lock().get(&node).copied());
         for host in &self.fallback_hosts {

@@ -177,7 +177,8 @@ impl From<symbolon_hsm::RootError> for RunError {
 
 /// Returns a warning if this node's address in the roster differs from the one in its configuration.
 pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Option<String> {
-    let (listed, own) = (&roster.node(config.node)?.address, config.advertised_address());
+    let listed = &roster.node(config.node)?.address;
+    let own = config.advertised_address();
     (*listed != own)
         .then(|| format!("others look for this node at {listed}, as the roster says; `address` here is {own}"))
 }
@@ -240,7 +241,8 @@ pub(crate) async fn epoch_keys(
 ) -> Result<(Secret<32>, Secret<32>), RunError> {
     let local = store.local();
     let key = |kind: u8| [&[kind][..], &epoch.to_be_bytes()].concat();
-    let (e_e, seed) = (local.get(&key(EPOCH_KEY))?, local.get(&key(EPOCH_SEED))?);
+    let e_e = local.get(&key(EPOCH_KEY))?;
+    let seed = local.get(&key(EPOCH_SEED))?;
     let mut file = KeyFile::read(&config.data)?;
     if let (Some(wrapped), Some(seed)) = (&e_e, &seed) {
         let e_e = token.root.unwrap(&token.wrapping, wrapped)?;
@@ -270,7 +272,8 @@ pub(crate) async fn epoch_keys(
 
 fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tls::Identity), RunError> {
     let mut rng = rng()?;
-    let (signing, tls_key) = (SigningKey::generate(&mut rng), SigningKey::generate(&mut rng));
+    let signing = SigningKey::generate(&mut rng);
+    let tls_key = SigningKey::generate(&mut rng);
     let checkpoint = Ed25519SigningKey::generate(&mut rng);
     let own_key = signing.verifying_key().clone();
     let statement = boot::statement(
@@ -519,7 +522,8 @@ pub(crate) fn newest(store: &Store, begun: &Rosters, from_file: Rosters) -> Resu
 impl NodeResources {
     /// Starts a member, and returns when it has stopped.
     async fn member(&self, setup: MemberSetup) -> Result<MemberExit, RunError> {
-        let (config, token) = (&self.config, self.unsealing.token());
+        let config = &self.config;
+        let token = self.unsealing.token();
         let MemberSetup { rosters, boot, legacy } = setup;
         let rosters = Arc::new(rosters);
         self.unsealing.show(&rosters);
@@ -578,7 +582,8 @@ impl NodeResources {
     }
 
     async fn serve(&self, server: Arc<Server>, refusals: Refusals) -> Result<MemberExit, RunError> {
-        let (member, config) = (Arc::clone(&server.member), &self.config);
+        let member = Arc::clone(&server.member);
+        let config = &self.config;
         let tasks = &member.tasks;
         tasks.spawn(server::serve(Arc::clone(&server), self.endpoint.clone()));
         if let Some(http) = &config.http {
@@ -586,7 +591,8 @@ impl NodeResources {
         }
         tasks.spawn(copies::serve(Arc::clone(&member), config.data.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
-        let (peers, genesis) = (Arc::clone(&server.peers), self.begun.genesis().hash);
+        let peers = Arc::clone(&server.peers);
+        let genesis = self.begun.genesis().hash;
         tasks.spawn(crate::missed_rosters::watch(Arc::clone(&member), peers, genesis));
         tracing::info!(node = member.node, boot = member.boot.signer.boot_counter, roster = member.roster.version, listen = %config.listen, token = member.token, group = tls::GROUP, "started");
         let token = Arc::clone(self.unsealing.token());

@@ -193,8 +193,10 @@ async fn serve_client(server: &Server, connection: &Connection, client: Client, 
             false => (member.intake.of_client(&client.room), REQUEST_BYTES_MAX),
             true => (member.intake.of_strangers(), STRANGER_REQUEST_BYTES_MAX),
         };
-        let (member, client) = (Arc::clone(member), client.clone());
-        let (stranger, streams) = (client_slot.stranger, (send, receive));
+        let member = Arc::clone(member);
+        let client = client.clone();
+        let stranger = client_slot.stranger;
+        let streams = (send, receive);
         tokio::spawn(async move {
             request(&member, client, stranger, (&budgets, bytes_max), streams).await;
         });
@@ -319,7 +321,9 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
         if member.is_excluded(node) {
             return connection.close(1_u32.into(), b"excluded");
         }
-        let (member, budgets, statement) = (Arc::clone(member), budgets.clone(), Arc::clone(&statement));
+        let member = Arc::clone(member);
+        let budgets = budgets.clone();
+        let statement = Arc::clone(&statement);
         tokio::spawn(async move { peer_request(&member, (node, &statement), &budgets, send, receive).await });
     }
 }

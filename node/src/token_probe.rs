@@ -140,7 +140,8 @@ async fn probe_once(token: &Arc<Token>, identity: &[u8], patience: Duration) -> 
     if let Err(reason) = getrandom::fill(&mut nonce) {
         return Some(Err(reason.to_string()));
     }
-    let (token, identity) = (Arc::clone(token), identity.to_vec());
+    let token = Arc::clone(token);
+    let identity = identity.to_vec();
     let probing = tokio::task::spawn_blocking(move || probe(token.root.as_ref(), &token.identity, &identity, &nonce));
     let answered = tokio::time::timeout(patience, probing).await.ok()?;
     Some(match answered {
@@ -209,7 +210,8 @@ mod tests {
 
     #[test]
     fn on_a_busy_machine_errors_count_against_the_token_but_late_answers_do_not() {
-        let (quick, slow) = (Duration::from_millis(5), Duration::from_millis(400));
+        let quick = Duration::from_millis(5);
+        let slow = Duration::from_millis(400);
         let classify = |answer, hashing_time| classify(answer, hashing_time, Duration::from_millis(500));
         assert_eq!(classify(Some(Ok(())), slow), ProbeResult::Good);
         assert_eq!(classify(None, slow), ProbeResult::Starved);

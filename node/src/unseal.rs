@@ -128,7 +128,8 @@ pub(crate) async fn serve(
         }
         let reply = match decode_request(frame) {
             Ok(request) => {
-                let (unsealing, operators) = (Arc::clone(unsealing), operators());
+                let unsealing = Arc::clone(unsealing);
+                let operators = operators();
                 let answer = move || unsealing.answer(&exported, request, operators.as_deref());
                 // Blocking, because it uses the token. A panic in there has been reported.
                 let Ok(reply) = tokio::task::spawn_blocking(answer).await else {
@@ -278,7 +279,8 @@ impl Unsealing {
                 return Ok(unsealing);
             }
             _ => {
-                let (k_token, state_key) = (random_secret()?, random_secret()?);
+                let k_token = random_secret()?;
+                let state_key = random_secret()?;
                 let kek = unsealing.kek(&k_token, None, 0);
                 file.k_token = Some(unsealing.token.root.wrap(&unsealing.token.wrapping, &k_token)?);
                 file.state_key = Some(own::wrap(&kek, &state_key).map_err(|_| TokenError::WrongToken)?);
@@ -494,7 +496,8 @@ impl Unsealing {
                     "run it again",
                 ));
             };
-            let (keys, place) = (&quorum.keys, u16::try_from(header.place).unwrap_or_default());
+            let keys = &quorum.keys;
+            let place = u16::try_from(header.place).unwrap_or_default();
             let Some((holder, own)) = keys.holder(place).zip(keys.public_share(place)) else {
                 return Err(error(Code::Malformed, format!("no holder has place {place}"), ""));
             };
@@ -582,7 +585,8 @@ impl Unsealing {
                 if let (Some(wrapped), Some(kek)) = (&quorum.state_key, of_parts) {
                     return Some(own::unwrap(kek, wrapped));
                 }
-                let (keys, drawn) = (&quorum.keys, quorum.drawn.as_ref()?);
+                let keys = &quorum.keys;
+                let drawn = quorum.drawn.as_ref()?;
                 let part = operators_part(&inner.drawn, keys, &keys.point(&self.node).drawn(&drawn.point)?)?;
                 Some(own::unwrap(&kek(keys, &part), &drawn.state_key))
             });

@@ -87,7 +87,8 @@ fn a_token_that_cannot_serve_is_refused_before_it_has_a_key() {
     let test = "conformance::a_token_that_cannot_serve_is_refused_before_it_has_a_key";
     let settings = "slots.mechanisms = -CKM_MD5,CKM_AES_KEY_WRAP,CKM_AES_ECB\n";
     in_own_process_with(settings, test, |softhsm| {
-        let (root, label) = (softhsm.root("poor"), KeyLabel::new("identity").unwrap());
+        let root = softhsm.root("poor");
+        let label = KeyLabel::new("identity").unwrap();
         let refused = root.generate_identity_key(&label).unwrap_err();
         assert!(
             refused.to_string().contains("CKM_AES_KEY_WRAP and CKM_AES_ECB"),

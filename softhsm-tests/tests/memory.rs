@@ -31,7 +31,8 @@ fn copies(masked: &[u8; 32]) -> usize {
     let mut count = 0;
     for line in fs::read_to_string("/proc/self/maps").unwrap().lines() {
         let mut words = line.split_whitespace();
-        let (range, rights) = (words.next().unwrap(), words.next().unwrap());
+        let range = words.next().unwrap();
+        let rights = words.next().unwrap();
         if !rights.starts_with("rw") {
             continue;
         }

@@ -19,7 +19,8 @@ fn code(result: Result<impl Sized, RootError>) -> &'static str {
 #[test]
 fn a_token_is_found_by_label_and_by_serial_number() {
     in_own_process("a_token_is_found_by_label_and_by_serial_number", |softhsm| {
-        let (one, two) = (softhsm.token("one"), softhsm.token("two"));
+        let one = softhsm.token("one");
+        let two = softhsm.token("two");
         assert_ne!(one.serial, two.serial);
         for info in [one, two] {
             for selector in [by_label(&info.label), TokenSelector::Serial(info.serial.clone())] {
@@ -116,7 +117,8 @@ fn a_token_is_opened_once_and_again_after_it_was_closed() {
 #[test]
 fn two_open_tokens_do_not_see_each_others_keys() {
     in_own_process("two_open_tokens_do_not_see_each_others_keys", |softhsm| {
-        let (one, two) = (softhsm.root("one"), softhsm.root("two"));
+        let one = softhsm.root("one");
+        let two = softhsm.root("two");
         let label = KeyLabel::new("identity").unwrap();
         let public = one.generate_identity_key(&label).unwrap();
         assert_eq!(code(two.public_key(&label)), "key_missing");

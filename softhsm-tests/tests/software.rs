@@ -85,7 +85,8 @@ fn a_damaged_key_file_is_named() {
     let (_folder, path, root) = a_root();
     root.generate_identity_key(&label("identity")).unwrap();
     root.generate_wrapping_key(&label("wrapping")).unwrap();
-    let (pem, raw) = (path.join("identity.p256.pem"), path.join("wrapping.aes256"));
+    let pem = path.join("identity.p256.pem");
+    let raw = path.join("wrapping.aes256");
     for damage in [
         &b""[..],
         b"-----BEGIN PRIVATE KEY-----",

@@ -26,7 +26,8 @@ struct InUse<'a> {
 
 impl<'a> InUse<'a> {
     fn new(root: &'a dyn RootOfTrust) -> Self {
-        let (identity, wrapping) = (KeyLabel::new("identity").unwrap(), KeyLabel::new("wrapping").unwrap());
+        let identity = KeyLabel::new("identity").unwrap();
+        let wrapping = KeyLabel::new("wrapping").unwrap();
         let public = root.generate_identity_key(&identity).unwrap();
         root.generate_wrapping_key(&wrapping).unwrap();
         let wrapped = root.wrap(&wrapping, &Secret::fill(|bytes| bytes.fill(5))).unwrap();
@@ -56,7 +57,8 @@ impl<'a> InUse<'a> {
     /// Checks that every method returns [`RootError::TokenGone`], also when it is called again.
     fn assert_gone(&self) {
         for _ in 0..2 {
-            let (root, fresh) = (self.root, KeyLabel::new("fresh").unwrap());
+            let root = self.root;
+            let fresh = KeyLabel::new("fresh").unwrap();
             let probed = self.probe().unwrap_err();
             assert!(
                 matches!(

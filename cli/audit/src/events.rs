@@ -105,7 +105,8 @@ impl ReportedEvents {
         let mut groups: Vec<(String, Kind, &AuditLeaf, Vec<String>)> = Vec::new();
         for (kind, leaf) in leaves.into_iter().filter_map(|leaf| Some((kind(leaf)?, leaf))) {
             let (group, within_ms) = self.group(kind, leaf);
-            let (key, at_ms) = (digest(&[group.as_bytes(), leaf.resource.as_bytes()]), leaf.log_time_ms);
+            let key = digest(&[group.as_bytes(), leaf.resource.as_bytes()]);
+            let at_ms = leaf.log_time_ms;
             let window =
                 (key.clone(), at_ms.saturating_sub(within_ms))..=(key.clone(), at_ms.saturating_add(within_ms));
             if self.entries.range(window).next().is_some() {
@@ -129,11 +130,9 @@ impl ReportedEvents {
 
     /// Returns a key that duplicate entries share apart from their path, and how many milliseconds apart they may be.
     fn group(&self, kind: Kind, leaf: &AuditLeaf) -> (String, u64) {
-        let (principal, action, purpose) = (
-            leaf.principal_name.as_bytes(),
-            leaf.action.as_bytes(),
-            leaf.purpose.as_bytes(),
-        );
+        let principal = leaf.principal_name.as_bytes();
+        let action = leaf.action.as_bytes();
+        let purpose = leaf.purpose.as_bytes();
         match kind {
             Kind::ApprovalMissing => {
                 let answered = self
@@ -227,11 +226,9 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
     if resources.len() > LISTED_PATHS_MAX {
         resource_list += &format!(" and {} more", resources.len() - LISTED_PATHS_MAX);
     }
-    let (principal, action, purpose) = (
-        name(&leaf.principal_name),
-        sanitize(&leaf.action),
-        sanitize(&leaf.purpose),
-    );
+    let principal = name(&leaf.principal_name);
+    let action = sanitize(&leaf.action);
+    let purpose = sanitize(&leaf.purpose);
     let wrap = |before: &str, text: &str, after: &str| {
         if text.is_empty() {
             String::new()
@@ -239,11 +236,9 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
             format!("{before}{text}{after}")
         }
     };
-    let (quoted_purpose, detail, alert) = (
-        wrap(" (\"", &purpose, "\")"),
-        wrap(": ", &purpose, ""),
-        wrap("Alert: ", &sanitize(&policy_notes(leaf, ALERT)), ". "),
-    );
+    let quoted_purpose = wrap(" (\"", &purpose, "\")");
+    let detail = wrap(": ", &purpose, "");
+    let alert = wrap("Alert: ", &sanitize(&policy_notes(leaf, ALERT)), ". ");
     let text = match (kind, leaf.action.as_str()) {
         (Kind::ApprovalMissing, _) => {
             format!(
@@ -342,9 +337,11 @@ mod tests {
 
     #[test]
     fn ten_thousand_paths_are_ten_short_messages() {
-        let attempts = Vec::from_iter((0..10_000).map(|number| attempt(&format!("prod/{number}"), 1)));
+        let attempts: Vec<_> = (0..10_000)
+            .map(|number| attempt(&format!("prod/{number}"), 1))
+            .collect();
         let mut reported = ReportedEvents::default();
-        let events = Vec::from_iter(attempts.chunks(100).flat_map(|turn| reported.news(turn)));
+        let events: Vec<_> = attempts.chunks(100).flat_map(|turn| reported.news(turn)).collect();
         assert_eq!(events.len(), 10);
         assert!(
             events[0].text.contains("prod/4 and 95 more. To decide"),

@@ -83,11 +83,15 @@ impl Follower {
     /// Returns the error of one node if no node responds.
     pub async fn turn(&mut self, nodes: &[u16], patience: Duration) -> Result<Turn, Error> {
         for node in nodes.iter().copied().filter(|node| self.busy_nodes.insert(*node)) {
-            let (client, next, backlog) = (self.client.clone(), self.cursor.get(&node).copied(), self.backlog);
+            let client = self.client.clone();
+            let next = self.cursor.get(&node).copied();
+            let backlog = self.backlog;
             self.pending_reads
                 .spawn(async move { (node, read(&client, node, next, backlog).await) });
         }
-        let (mut turn, mut wait_limit, mut failure) = (Turn::default(), None, None);
+        let mut turn = Turn::default();
+        let mut wait_limit = None;
+        let mut failure = None;
         while let Ok(Some(joined)) = timeout(wait_limit.unwrap_or(Duration::MAX), self.pending_reads.join_next()).await
         {
             let (node, read) = joined.map_err(|aborted| Error::new(Code::Internal, aborted.to_string()))?;

@@ -61,7 +61,8 @@ pub fn to(question: &str) -> Result<(), Error> {
 
 /// Asks a question on the terminal, and returns the trimmed answer in lower case.
 pub fn answer(question: &str) -> Result<String, Error> {
-    let (mut output, mut answer) = (std::io::stderr(), String::new());
+    let mut output = std::io::stderr();
+    let mut answer = String::new();
     write!(output, "{question} ")
         .and_then(|()| output.flush())
         .and_then(|()| std::io::stdin().lock().read_line(&mut answer))

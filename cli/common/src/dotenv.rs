@@ -56,7 +56,9 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
 /// Parses the file of a project, which may have lines `proxy API=PATH`. The variables in `set` keep their values, and
 /// are omitted from the result.
 pub fn parse_with_preset(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
-    let (preset_count, mut variables, mut proxied) = (set.len(), set, Vec::new());
+    let preset_count = set.len();
+    let mut variables = set;
+    let mut proxied = Vec::new();
     let (mut rest, mut line) = (text, 1);
     while let Some(first) = rest.split_inclusive('\n').next() {
         let (parsed, consumed) = match first

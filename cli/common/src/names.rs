@@ -12,7 +12,8 @@ pub fn variable(name: &str) -> String {
             .chain(name.chars().map(|c| sanitize(c).to_ascii_uppercase()))
             .collect();
     };
-    let (mut variable, mut capital) = (String::from_iter(digit), false);
+    let mut variable = String::from_iter(digit);
+    let mut capital = false;
     for letter in encoded.chars() {
         match std::mem::take(&mut capital) {
             true => variable.push(sanitize(letter).to_ascii_uppercase()),

@@ -32,7 +32,8 @@ pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Re
     if let Some(cached) = unlocked.get(path) {
         return Ok(Arc::clone(cached));
     }
-    let (mut tries, mut reason) = (0, "the passphrase is wrong");
+    let mut tries = 0;
+    let mut reason = "the passphrase is wrong";
     let loaded = Identity::unlock(path, || {
         tries += 1;
         let prefix = Some(if tries > 1 { "Wrong. " } else { "" }).filter(|_| tries <= ATTEMPTS_MAX)?;

@@ -348,7 +348,8 @@ mod tests {
     #[test]
     fn a_file_that_is_a_link_stays_one() {
         let folder = tempfile::tempdir().unwrap();
-        let (target, link) = (folder.path().join("dotfiles.toml"), folder.path().join("config.toml"));
+        let target = folder.path().join("dotfiles.toml");
+        let link = folder.path().join("config.toml");
         fs::write(&target, "").unwrap();
         std::os::unix::fs::symlink(&target, &link).unwrap();
         replace_file(&link, b"new", Readers::Owner).unwrap();

@@ -46,7 +46,9 @@ impl Waiting {
         let Some(wait) = self.wait.map(|wait| wait.min(WAIT_MAX)) else {
             return attempt().await;
         };
-        let (started, now_ms, mut last_message) = (Instant::now(), now_ms()?, String::new());
+        let started = Instant::now();
+        let now_ms = now_ms()?;
+        let mut last_message = String::new();
         let mut rights = client.rights().await;
         loop {
             let (error, pause) = match attempt().await {

@@ -284,10 +284,8 @@ async fn try_reading_key(world: &DemoState) -> Result<String, Error> {
 
 /// Runs step 5: the agent tries to bypass the proxy.
 async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
-    let (host, port) = (
-        world.api.address().ip().to_string(),
-        world.api.address().port().to_string(),
-    );
+    let host = world.api.address().ip().to_string();
+    let port = world.api.address().port().to_string();
     let direct = ["python3", "agent.py", "past", &host, &port];
     let output = world
         .stage

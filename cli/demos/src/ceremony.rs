@@ -107,10 +107,8 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
     let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
     cluster.start_all(READY_WITHIN).await?;
     for (number, operator) in (1..).zip(cluster.operators()) {
-        let (from, to) = (
-            cluster.paths().identity(operator),
-            root.join(format!("op-{number}.identity")),
-        );
+        let from = cluster.paths().identity(operator);
+        let to = root.join(format!("op-{number}.identity"));
         std::fs::copy(&from, &to).map_err(|error| file(&from, &error))?;
     }
     write_context(

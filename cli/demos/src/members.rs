@@ -187,7 +187,8 @@ impl Scenario {
 
     /// Checks that every set of t nodes can decrypt every value while the others are stopped.
     async fn check_all_quorums(&self, stage: &Stage, cluster: &mut Cluster) -> Result<String, Error> {
-        let (nodes, stopped) = (cluster.nodes(), usize::from(self.nodes / 2));
+        let nodes = cluster.nodes();
+        let stopped = usize::from(self.nodes / 2);
         let mut sets = 0;
         for stopped in subsets(&nodes, stopped) {
             for node in &stopped {
@@ -273,7 +274,8 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
             }
         }
     });
-    let (mut stats, mut last) = (WorkerResult::default(), first);
+    let mut stats = WorkerResult::default();
+    let mut last = first;
     while !stop.load(Ordering::Relaxed) {
         let value = stats.operations.to_string();
         let since = Instant::now();

@@ -128,7 +128,8 @@ fn network_latency(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Dura
         times.sort_unstable();
         times.get(nth.checked_sub(1)?).copied()
     };
-    let (client_region, leader_region) = (CLIENT_REGION, region(leader));
+    let client_region = CLIENT_REGION;
+    let leader_region = region(leader);
     let read = nodes
         .iter()
         .map(|node| 2 * one_way(client_region, region(*node)))
@@ -225,14 +226,12 @@ struct WorkerResult {
 
 /// Repeats one operation until `stop`. The longest time between two successes is how long a user would have waited.
 async fn work(stop: Arc<AtomicBool>, mut operation: impl AsyncFnMut() -> Result<(), Error>) -> WorkerResult {
-    let (mut stats, mut last) = (
-        WorkerResult {
-            done: 0,
-            failed: Vec::new(),
-            longest: Duration::ZERO,
-        },
-        Instant::now(),
-    );
+    let mut stats = WorkerResult {
+        done: 0,
+        failed: Vec::new(),
+        longest: Duration::ZERO,
+    };
+    let mut last = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         match operation().await {
             Ok(()) => {
@@ -250,9 +249,12 @@ async fn lose_region(world: &mut DemoState) -> Result<String, Error> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut load = Vec::new();
     for worker in 0..WORKERS {
-        let (client, path) = (world.client.clone(), format!("load/{worker}"));
+        let client = world.client.clone();
+        let path = format!("load/{worker}");
         client.put(&path, b"0", PutOptions::default()).await?;
-        let (reader, read_path, write_path) = (client.clone(), path.clone(), path);
+        let reader = client.clone();
+        let read_path = path.clone();
+        let write_path = path;
         load.push((
             "reads",
             tokio::spawn(work(Arc::clone(&stop), async move || {
@@ -279,7 +281,8 @@ async fn lose_region(world: &mut DemoState) -> Result<String, Error> {
     sleep(LOAD_DURATION).await;
     stop.store(true, Ordering::Relaxed);
     let mut rows: Vec<Record> = Vec::new();
-    let (mut failed, mut longest) = (Vec::new(), Duration::ZERO);
+    let mut failed = Vec::new();
+    let mut longest = Duration::ZERO;
     for kind in ["reads", "writes"] {
         let mut total = WorkerResult {
             done: 0,

@@ -36,7 +36,8 @@ struct ReadStats {
 
 /// Runs the step, and returns its proof.
 pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
-    let (operator, agent) = (client(world, "operator").await?, client(world, "billing-bot").await?);
+    let operator = client(world, "operator").await?;
+    let agent = client(world, "billing-bot").await?;
     let leader = world.cluster.leader(&operator).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let down = Arc::new(AtomicBool::new(false));
@@ -83,10 +84,8 @@ pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
     let count = acknowledged.len();
     let lost = count_lost_writes(&agent, acknowledged).await?;
     ensure(lost == 0, format!("{lost} of {count} acknowledged writes are lost"))?;
-    let (reads_while_down, failed) = (
-        reads.while_down.load(Ordering::SeqCst),
-        reads.failed.load(Ordering::SeqCst),
-    );
+    let reads_while_down = reads.while_down.load(Ordering::SeqCst);
+    let failed = reads.failed.load(Ordering::SeqCst);
     ensure(reads_while_down > 0, "no read succeeded while the node was down")?;
     ensure(count > 0, "nothing was acknowledged, so nothing could be lost")?;
     Ok(format!(

@@ -144,7 +144,8 @@ impl Cluster {
     /// # Errors
     /// [`CreateError`]; [`CreateError::Exists`] if there is one.
     pub async fn create(root: impl Into<PathBuf>, spec: Spec) -> Result<Self, CreateError> {
-        let (paths, binaries) = (Paths::new(root), Binaries::find()?);
+        let paths = Paths::new(root);
+        let binaries = Binaries::find()?;
         let (description, ceremony) = create::create(&paths, spec, &binaries).await?;
         Ok(Self {
             paths,
@@ -160,7 +161,8 @@ impl Cluster {
     /// # Errors
     /// [`OpenError`].
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, OpenError> {
-        let (paths, binaries) = (Paths::new(root), Binaries::find()?);
+        let paths = Paths::new(root);
+        let binaries = Binaries::find()?;
         let path = paths.description();
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -220,15 +222,14 @@ impl Cluster {
             source,
         };
         let address = crate::create::free(UdpSocket::bind).and_then(|socket| socket.local_addr());
-        let (address, config) = (address.map_err(file)?, fs::read_to_string(&path).map_err(file)?);
+        let address = address.map_err(file)?;
+        let config = fs::read_to_string(&path).map_err(file)?;
         let mut nodes = self.description.nodes.iter_mut();
         let entry = nodes
             .find(|entry| entry.index == node)
             .ok_or(ClusterError::NoSuchNode { node })?;
-        let (old, new) = (
-            std::mem::replace(&mut entry.ports.quic, address).to_string(),
-            address.to_string(),
-        );
+        let old = std::mem::replace(&mut entry.ports.quic, address).to_string();
+        let new = address.to_string();
         let endpoint = &mut self.description.endpoint;
         // A node that has joined later is not in the address yet.
         *endpoint = match endpoint.contains(&old) {
@@ -378,7 +379,9 @@ impl Cluster {
         if self.description.token == TokenKind::SoftHsm {
             variables.push((SOFTHSM_VARIABLE, self.paths.softhsm_conf(node)));
         }
-        let (config, log, pid) = (self.paths.config(node), self.paths.log(node), self.paths.pid(node));
+        let config = self.paths.config(node);
+        let log = self.paths.log(node);
+        let pid = self.paths.pid(node);
         let process = Process::start(node, program, &config, &log, &pid, &variables)?;
         self.processes.insert(node, process);
         Ok(())

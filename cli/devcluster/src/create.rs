@@ -138,7 +138,8 @@ pub(crate) async fn create(
         }
         let config = toml::to_string(&NodeConfig::new(paths, *index, *ports, spec)?)?;
         write(&paths.config(*index), config.as_bytes())?;
-        let (config, entry) = (paths.config(*index), paths.entry(*index));
+        let config = paths.config(*index);
+        let entry = paths.entry(*index);
         let step = node_step(paths, binaries, *index, spec.token)
             .arg("prepare")
             .arg("--config")
@@ -147,7 +148,8 @@ pub(crate) async fn create(
     }
     let operators: Vec<String> = (1..=spec.operators).map(|number| format!("op-{number}")).collect();
     for operator in &operators {
-        let (name, file) = (format!("{TRUST_DOMAIN}/operator/{operator}"), paths.identity(operator));
+        let name = format!("{TRUST_DOMAIN}/operator/{operator}");
+        let file = paths.identity(operator);
         let step = Step::new(&binaries.cli)
             .arg("operator")
             .arg("new")
@@ -197,7 +199,8 @@ pub(crate) async fn newcomer(
     }
     let config = NodeConfig::new(paths, index, ports, spec)?.joining(&cluster.endpoint, region);
     write(&paths.config(index), toml::to_string(&config)?.as_bytes())?;
-    let (config, entry) = (paths.config(index), paths.entry(index));
+    let config = paths.config(index);
+    let entry = paths.entry(index);
     let step = node_step(paths, binaries, index, spec.token).arg("prepare");
     step.arg("--config").arg(&config).arg("--out").arg(&entry).run().await?;
     Ok(NodeDescription { index, ports })

@@ -174,8 +174,10 @@ impl Relay {
     fn open_return_path(&self, to: SocketAddr, delay: Duration) -> io::Result<Arc<UdpSocket>> {
         let socket = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?);
         socket.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
-        let (back, front) = (Arc::clone(&socket), Arc::clone(&self.front));
-        let (queue, stopped) = (self.queue.clone(), Arc::clone(&self.stopped));
+        let back = Arc::clone(&socket);
+        let front = Arc::clone(&self.front);
+        let queue = self.queue.clone();
+        let stopped = Arc::clone(&self.stopped);
         thread::spawn(move || {
             let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
             while !stopped.load(Ordering::Relaxed) {

@@ -102,10 +102,8 @@ pub(crate) async fn initialise(paths: &Paths, node: u16) -> Result<(), TokenErro
         .arg("--free")
         .arg("--label")
         .arg(&label);
-    let (officer_arg, user_arg) = (
-        Zeroizing::new(format!("--so-pin={}", *officer)),
-        Zeroizing::new(format!("--pin={}", *user)),
-    );
+    let officer_arg = Zeroizing::new(format!("--so-pin={}", *officer));
+    let user_arg = Zeroizing::new(format!("--pin={}", *user));
     step.secret(&officer_arg)
         .secret(&user_arg)
         .variable(SOFTHSM_VARIABLE, paths.softhsm_conf(node))

@@ -152,14 +152,17 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
 /// Returns the issuers that only the old cluster has. They keep their ids, from which the ids of their jobs derive.
 async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer>, Error> {
     let issuers = async |client: &Client| match while_waiting("comparing the issuers", client.issuers()).await {
-        Ok(reply) => Ok(Vec::from_iter(
-            reply.issuers.into_iter().filter_map(|issuer| issuer.set),
-        )),
+        Ok(reply) => Ok(reply
+            .issuers
+            .into_iter()
+            .filter_map(|issuer| issuer.set)
+            .collect::<Vec<_>>()),
         // Builds without logins do not know this request.
         Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
-    let (known, mut missing) = (issuers(new).await?, Vec::new());
+    let known = issuers(new).await?;
+    let mut missing = Vec::new();
     for issuer in issuers(old).await? {
         match known.iter().find(|known| known.name == issuer.name) {
             None => missing.push(v1::SetIssuer { previous: 0, ..issuer }),

@@ -16,7 +16,9 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
     let read = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
-    let (mut items, mut failures, mut skipped) = (Vec::new(), Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut failures = Vec::new();
+    let mut skipped = 0;
     for (path, read) in paths.iter().zip(read) {
         let secret = match read {
             Ok(secret) => secret,

@@ -23,12 +23,10 @@ pub(super) struct EnvText {
 impl EnvText {
     pub(super) fn read(input_path: &Path) -> Result<Self, Error> {
         let next = "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
-        let (path, file_name) = (
-            input_path
-                .canonicalize()
-                .map_err(|error| file(input_path, &error).next(next))?,
-            input_path.display(),
-        );
+        let path = input_path
+            .canonicalize()
+            .map_err(|error| file(input_path, &error).next(next))?;
+        let file_name = input_path.display();
         if !path.is_file() {
             return Err(usage(format!("{file_name} is not a file")).next(next));
         }
@@ -61,7 +59,8 @@ impl EnvText {
             .next()
             .filter(|line| line.starts_with("#!"))
             .unwrap_or_default();
-        let (mut parts, mut from) = (vec![shebang, header], shebang.len());
+        let mut parts = vec![shebang, header];
+        let mut from = shebang.len();
         for (variable, written) in changes {
             parts.extend([self.text.get(from..variable.at.start).unwrap_or_default(), written]);
             from = variable.at.end;
@@ -115,10 +114,9 @@ impl EnvText {
         let (quote, written) = variable.written(&self.text);
         let after_dollars = || written.split('$').skip(1);
         let name = |rest: &'_ str| {
-            String::from_iter(
-                rest.chars()
-                    .take_while(|letter| letter.is_ascii_alphanumeric() || *letter == '_'),
-            )
+            rest.chars()
+                .take_while(|letter| letter.is_ascii_alphanumeric() || *letter == '_')
+                .collect::<String>()
         };
         let first_definition = |name: &str| self.variables.iter().find(|candidate| candidate.name == name);
         let is_defined = |name: String| {

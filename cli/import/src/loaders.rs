@@ -266,7 +266,8 @@ mod tests {
 
     #[test]
     fn each_loader_has_its_own_order() {
-        let (local, all) = (".env .env.local", ".env .env.local .env.test");
+        let local = ".env .env.local";
+        let all = ".env .env.local .env.test";
         loads(
             "package.json",
             r#"{"dependencies": {"next": "15"}}"#,
@@ -291,7 +292,8 @@ mod tests {
 
     #[test]
     fn a_file_of_another_mode_gets_an_order_or_is_named() {
-        let (local, all) = (".env .env.local", ".env .env.local .env.test");
+        let local = ".env .env.local";
+        let all = ".env .env.local .env.test";
         loads(".env.staging", "", &[local, all, ".env .env.local .env.staging"]);
         loads(".env.staging.example", "", &[local, all]);
         let project = project("app.py", "from dotenv import load_dotenv\nload_dotenv()");

@@ -48,11 +48,9 @@ const HISTORY_SEARCH_BYTES_MIN: usize = 16;
 
 pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
     let folder = secret_path(import.to.as_deref().unwrap_or_default().trim_end_matches('/'))?;
-    let (file, forms, file_name) = (
-        EnvText::read(env_path)?,
-        scan::forms(settings)?,
-        shell_word(&printable(&env_path.to_string_lossy())),
-    );
+    let file = EnvText::read(env_path)?;
+    let forms = scan::forms(settings)?;
+    let file_name = shell_word(&printable(&env_path.to_string_lossy()));
     let has_paths = bindings::of_file(env_path).is_ok_and(|named| named.text.is_none())
         && file
             .variables
@@ -78,10 +76,8 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     check(&items)?;
     let pairs = || keys.iter().map(|(variable, _)| *variable).zip(&items);
     let lines = Vec::from_iter(pairs().map(|(variable, item)| format!("{}={}", variable.name, item.path)));
-    let (client, mut confirmed) = (
-        connect_for_long(settings).await?,
-        ConfirmedReferences::of(env_path, settings)?,
-    );
+    let client = connect_for_long(settings).await?;
+    let mut confirmed = ConfirmedReferences::of(env_path, settings)?;
     let changes = while_waiting("comparing", compare(&client, &items)).await?;
     let mut rows = Vec::new();
     for (((variable, item), change), line) in pairs().zip(&changes).zip(&lines) {
@@ -151,7 +147,8 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         ));
         if let Some(reason) = exposed {
             mark_leaked(&client, item, secret.version).await?;
-            let (path, renewal) = (&item.path, scan::renewal(key_match, item.path.as_str()));
+            let path = &item.path;
+            let renewal = scan::renewal(key_match, item.path.as_str());
             let then = if renewal.contains(path.as_str()) {
                 String::new()
             } else {
@@ -214,7 +211,8 @@ fn keys<'a>(
     if keep.iter().any(|name| count(name) == 0) {
         return Err(usage("--keep names a variable that the file does not have").next("check its spelling"));
     }
-    let (matched, mut keys) = (forms.find(&file.text, Place::Logins), Vec::new());
+    let matched = forms.find(&file.text, Place::Logins);
+    let mut keys = Vec::new();
     for variable in file
         .variables
         .iter()
@@ -313,16 +311,13 @@ async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), E
 /// Fails unless the text with values and the text with references to these secrets give a program the same variables.
 fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
     let by_name = |variables: &[Variable]| {
-        BTreeMap::from_iter(
-            variables
-                .iter()
-                .map(|variable| (variable.name.clone(), variable.value.clone())),
-        )
+        variables
+            .iter()
+            .map(|variable| (variable.name.clone(), variable.value.clone()))
+            .collect::<BTreeMap<_, _>>()
     };
-    let (expected, mut actual) = (
-        by_name(&dotenv::parse_with_preset(with_values, Vec::new())?.0),
-        by_name(&secrets),
-    );
+    let expected = by_name(&dotenv::parse_with_preset(with_values, Vec::new())?.0);
+    let mut actual = by_name(&secrets);
     actual.extend(by_name(&dotenv::parse_with_preset(with_references, secrets)?.0));
     match expected
         .keys()
@@ -338,7 +333,8 @@ fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<V
 }
 
 pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
-    let (file, file_name) = (EnvText::read(env_path)?, printable(&env_path.to_string_lossy()));
+    let file = EnvText::read(env_path)?;
+    let file_name = printable(&env_path.to_string_lossy());
     let references = if has_references(&file.text) {
         let named = bindings::of_text(&file.text, env_path)?;
         [named.variables, named.proxied].concat()
@@ -350,7 +346,8 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
         return Ok(());
     }
     ConfirmedReferences::of(env_path, settings)?.ask(references.iter().map(Binding::line))?;
-    let (client, mut secrets) = (connect_for_long(settings).await?, Vec::new());
+    let client = connect_for_long(settings).await?;
+    let mut secrets = Vec::new();
     for reference in &references {
         let value = reference.read(&client, "import --undo").await?;
         let text = std::str::from_utf8(value.expose())

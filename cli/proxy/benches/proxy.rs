@@ -223,7 +223,8 @@ async fn load(way: &Route, in_flight: usize) -> Vec<Duration> {
     let clients = (0..in_flight).map(|_| {
         let way = way.clone();
         tokio::spawn(async move {
-            let (mut sender, mut took) = (way.connect().await, Vec::new());
+            let mut sender = way.connect().await;
+            let mut took = Vec::new();
             while Instant::now() < end {
                 let begun = Instant::now();
                 way.send(&mut sender, "/v1/chat/completions", "{}")

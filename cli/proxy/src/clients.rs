@@ -212,7 +212,8 @@ fn base_url(proxy: &Proxy, bound: &Bound, inherited: impl Fn(&str) -> Option<Str
 
 /// Returns the options for Java, which ignores the usual variables and cannot authenticate to a proxy.
 fn java(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
-    let (host, port) = (proxy.address().ip(), proxy.address().port());
+    let host = proxy.address().ip();
+    let port = proxy.address().port();
     let proxy_options = format!(
         "-Dhttps.proxyHost={host} -Dhttps.proxyPort={port} -Dhttp.proxyHost={host} -Dhttp.proxyPort={port} \
          -Djavax.net.ssl.trustStore={}",

@@ -100,7 +100,8 @@ pub(crate) async fn forward(shared: &Arc<ProxyState>, call: ForwardRequest) -> R
         request,
     } = call;
     let (mut parts, body) = request.into_parts();
-    let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
+    let method = parts.method.clone();
+    let path = parts.uri.path().to_owned();
     if parts.version < http::Version::HTTP_2 {
         parts.extensions.insert(FromHttp1);
     }

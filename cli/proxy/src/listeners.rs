@@ -33,7 +33,8 @@ const TLS_HANDSHAKE_BYTE: [u8; 1] = [0x16];
 pub(crate) async fn open(listener: TcpListener, shared: Arc<ProxyState>, own_network: bool) {
     loop {
         let (stream, client) = accept_next(&listener).await;
-        let (shared, client) = (Arc::clone(&shared), (!own_network).then_some(client));
+        let shared = Arc::clone(&shared);
+        let client = (!own_network).then_some(client);
         tokio::spawn(async move {
             let mut first = [0];
             match stream.peek(&mut first).await {
@@ -198,7 +199,8 @@ async fn connect(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result
         .unwrap_or_default();
     let target = Target::parse(&authority, HTTPS).map_err(|_| Refusal::Unclear("its tunnel leads to no host"))?;
     let end = TunnelEnd::of(shared, &target).await?;
-    let (shared, upgrade) = (Arc::clone(shared), hyper::upgrade::on(request));
+    let shared = Arc::clone(shared);
+    let upgrade = hyper::upgrade::on(request);
     tokio::spawn(async move {
         if let Ok(client) = upgrade.await {
             end.serve(shared, target, TokioIo::new(client)).await;

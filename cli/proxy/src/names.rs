@@ -61,7 +61,8 @@ impl FakeDns {
 
     /// Returns the reply to a message, if it is a query (RFC 1035, section 4).
     fn reply(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let (id, questions) = (message.get(..2)?, message.get(4..6)?);
+        let id = message.get(..2)?;
+        let questions = message.get(4..6)?;
         let is_question = message.get(2)? & 0x80 == 0;
         if !is_question || questions != [0, 1] {
             return None;
@@ -76,7 +77,8 @@ impl FakeDns {
             labels.push(std::str::from_utf8(message.get(at..at + length)?).ok()?);
             at += length;
         }
-        let (question, kind) = (message.get(HEADER_BYTES..at + 4)?, message.get(at..at + 4)?);
+        let question = message.get(HEADER_BYTES..at + 4)?;
+        let kind = message.get(at..at + 4)?;
         let host: Option<Host> = labels.join(".").parse().ok();
         // A query for another record type gets an answer without a record: the name exists.
         let address = host

@@ -46,7 +46,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let _accepted = listener.accept().unwrap();
-        let (client, proxy) = (client.local_addr().unwrap(), listener.local_addr().unwrap());
+        let client = client.local_addr().unwrap();
+        let proxy = listener.local_addr().unwrap();
         assert!(is_same_user(client, proxy));
         assert!(!is_same_user("127.0.0.1:1".parse().unwrap(), proxy));
     }
@@ -56,7 +57,8 @@ mod tests {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
                      \x20  0: 0100007F:1F90 0100007F:C001 01 00000000:00000000 00:00000000 00000000  1000        0 1\n\
                      \x20  1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1001        0 2\n";
-        let (proxy, client) = ("127.0.0.1:8080".parse().unwrap(), "127.0.0.1:49153".parse().unwrap());
+        let proxy = "127.0.0.1:8080".parse().unwrap();
+        let client = "127.0.0.1:49153".parse().unwrap();
         assert_eq!(
             (user(table, proxy, client), user(table, client, proxy)),
             (Some("1000"), Some("1001"))

@@ -22,7 +22,8 @@ pub(crate) async fn handle_absolute_url(
     shared: &Arc<ProxyState>,
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Refusal> {
-    let (scheme, host) = (request.uri().scheme_str(), request.uri().authority());
+    let scheme = request.uri().scheme_str();
+    let host = request.uri().authority();
     let host = host.ok_or(Refusal::Unclear("it names no host"))?;
     let target = |port| Target::parse(host.as_str(), port).map_err(|_| Refusal::Unclear("it names no host"));
     match scheme {
@@ -38,7 +39,8 @@ async fn forward_plain(
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Refusal> {
     let (mut parts, body) = request.into_parts();
-    let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
+    let method = parts.method.clone();
+    let path = parts.uri.path().to_owned();
     request::strip_connection(&mut parts.headers);
     let checked = shared
         .upstream

@@ -156,7 +156,8 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
         .await
         .map(|body| body.to_bytes())
         .unwrap_or_default();
-    let (mut status, mut content_type) = (StatusCode::OK, "application/json");
+    let mut status = StatusCode::OK;
+    let mut content_type = "application/json";
     let body = if !with_key {
         status = StatusCode::UNAUTHORIZED;
         full_body(json!({"error": {"message": "Incorrect API key provided", "code": "invalid_api_key"}}).to_string())

@@ -130,7 +130,8 @@ impl Api {
 }
 
 fn certificates(hosts: &[&str]) -> (ServerConfig, CertificateDer<'static>) {
-    let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let ca_key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
     let mut ca = CertificateParams::new([]).unwrap();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let root = ca.self_signed(&ca_key).unwrap();
@@ -180,8 +181,10 @@ async fn answer(api: Api, mut request: Request<Incoming>) -> Result<Response<Ans
             .header("x-echo", &login)
             .body(whole(format!("your key is {key}."))),
         "/forms" => {
-            let (coded, hex) = (STANDARD.encode(&key), hex::encode(&key));
-            let (url, json) = (key.replace('/', "%2F").replace('+', "%2B"), key.replace('/', "\\/"));
+            let coded = STANDARD.encode(&key);
+            let hex = hex::encode(&key);
+            let url = key.replace('/', "%2F").replace('+', "%2B");
+            let json = key.replace('/', "\\/");
             answer.body(whole(format!("<{coded}> <{hex}> <{url}> <{json}>")))
         }
         "/cut" => {

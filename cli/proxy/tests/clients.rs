@@ -27,8 +27,10 @@ struct Programs {
 
 impl Programs {
     async fn new() -> Self {
-        let (world, folder) = (World::new().await, tempfile::tempdir().unwrap());
-        let (roots, own) = (Roots::only(&world.api.root), world.proxy.authority().der().clone());
+        let world = World::new().await;
+        let folder = tempfile::tempdir().unwrap();
+        let roots = Roots::only(&world.api.root);
+        let own = world.proxy.authority().der().clone();
         std::fs::write(folder.path().join("roots.pem"), roots.pem_with(&own)).unwrap();
         std::fs::write(folder.path().join("roots.jks"), roots.java_with(&own)).unwrap();
         std::fs::write(folder.path().join("proxy.cjs"), clients::NODE).unwrap();
@@ -70,10 +72,8 @@ impl Programs {
 
     async fn ok(&self, program: &str, words: &[&str]) -> String {
         let output = self.run(program, words).await;
-        let (out, err) = (
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr),
-        );
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{program} {words:?}: {out}{err}");
         assert!(!out.contains(KEY) && !err.contains(KEY), "{program} shows the key");
         out.into_owned()
@@ -97,7 +97,8 @@ async fn python() -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_to_aws_are_signed_as_its_own_sdk_does() {
-    let (programs, python) = (Programs::new().await, python().await);
+    let programs = Programs::new().await;
+    let python = python().await;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/aws.py");
     let script = script.to_str().unwrap();
     programs.ok(&python, &[script, "call"]).await;
@@ -107,7 +108,8 @@ async fn requests_to_aws_are_signed_as_its_own_sdk_does() {
     for seen in seen {
         let field = |(name, value): (&HeaderName, &HeaderValue)| (name.to_string(), value.to_str().unwrap().to_owned());
         let headers: BTreeMap<String, String> = seen.headers.iter().map(field).collect();
-        let (method, path) = (seen.method.as_str(), seen.uri.path_and_query().unwrap().as_str());
+        let method = seen.method.as_str();
+        let path = seen.uri.path_and_query().unwrap().as_str();
         let line = json!({"method": method, "path": path, "headers": headers, "body": STANDARD.encode(&seen.body)});
         lines += &format!("{line}\n");
     }
@@ -128,7 +130,8 @@ async fn requests_to_aws_are_signed_as_its_own_sdk_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_clients_find_the_proxy_and_the_base_url() {
-    let (programs, python) = (Programs::new().await, python().await);
+    let programs = Programs::new().await;
+    let python = python().await;
     let sdks = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sdks.py");
     let sdks = sdks.to_str().unwrap();
     for addresses in [["", ""], ["https://api.openai.com/v1", "https://api.anthropic.com"]] {

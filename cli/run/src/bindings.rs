@@ -33,7 +33,11 @@ pub struct Binding {
 impl Binding {
     /// Formats the binding as an argument of `--env`.
     pub fn line(&self) -> String {
-        let part = String::from_iter(self.part.iter().map(|part| format!("#{}", part.escape_debug())));
+        let part: String = self
+            .part
+            .iter()
+            .map(|part| format!("#{}", part.escape_debug()))
+            .collect();
         format!("{}={}{part}", self.name, self.path)
     }
 
@@ -206,11 +210,13 @@ pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
 /// Lists the secrets in a folder, keyed by the names of their variables.
 pub async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
-    let (mut secrets, mut after) = (BTreeMap::new(), String::new());
+    let mut secrets = BTreeMap::new();
+    let mut after = String::new();
     loop {
         let page = while_waiting("listing", client.list(folder.as_str(), &after, LIST_MAX)).await?;
         for entry in page.entries.iter().filter(|entry| !entry.folder) {
-            let (name, path) = (variable(&entry.name), secret_path(&format!("{folder}/{}", entry.name))?);
+            let name = variable(&entry.name);
+            let path = secret_path(&format!("{folder}/{}", entry.name))?;
             if let Some(other) = secrets.insert(name.clone(), path.clone()) {
                 return Err(usage(format!("{other} and {path} would both be {name}"))
                     .next("name the secrets individually instead of the folder"));

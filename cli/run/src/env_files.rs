@@ -89,7 +89,8 @@ impl EnvFiles {
                 .chain(&run.given.files)
                 .any(|explicit| explicit.name == variable.name)
         };
-        let (mut merged, mut plain) = (EnvFileBindings::default(), PlainVariables::default());
+        let mut merged = EnvFileBindings::default();
+        let mut plain = PlainVariables::default();
         for (mut file_bindings, mut confirmed) in self.0 {
             if file_bindings.text.is_some() {
                 plain.reference_names.extend(
@@ -197,14 +198,19 @@ impl PlainVariables {
                 .unwrap_or_default()
         };
         // The variables whose values matter to an earlier file: it defines them too, or uses them.
-        let (mut defined, mut needed_early) = (BTreeSet::new(), BTreeSet::new());
+        let mut defined = BTreeSet::new();
+        let mut needed_early = BTreeSet::new();
         for (position, text) in self.texts.iter().enumerate() {
             let is_used_earlier = |name: &str| {
                 let uses = [format!("${{{name}}}"), format!("${{{name}:")];
                 let mut earlier = self.texts.iter().take(position);
                 earlier.any(|text| uses.iter().any(|reference| text.contains(reference)))
             };
-            for name in BTreeSet::from_iter(parse(text, Vec::new()).into_iter().map(|variable| variable.name)) {
+            for name in parse(text, Vec::new())
+                .into_iter()
+                .map(|variable| variable.name)
+                .collect::<BTreeSet<_>>()
+            {
                 if !defined.insert(name.clone()) || is_used_earlier(&name) {
                     needed_early.insert(name);
                 }

@@ -66,7 +66,9 @@ impl NamedLease {
     /// Returns the lease's variables. `DB` holds the URL, and `DB_USER` and others hold its parts. For `DATABASE_URL`,
     /// these are `DATABASE_USER` and so on.
     fn variables(&self) -> Vec<(String, OsString)> {
-        let (name, lease, role) = (&self.name, &self.lease, self.lease.record());
+        let name = &self.name;
+        let lease = &self.lease;
+        let role = self.lease.record();
         let mut parts: Vec<(&str, OsString)> = vec![
             ("USER", lease.user().into()),
             ("PASSWORD", lease.password().expose().into()),

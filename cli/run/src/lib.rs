@@ -267,12 +267,11 @@ pub async fn run_with(
         watched.clear();
     }
     // List the folders only now that the watches are running.
-    let variables = BTreeMap::from_iter(
-        list_folder_secrets(run, &client)
-            .await?
-            .into_iter()
-            .filter(bindings::may_set_from_folder),
-    );
+    let variables: BTreeMap<_, _> = list_folder_secrets(run, &client)
+        .await?
+        .into_iter()
+        .filter(bindings::may_set_from_folder)
+        .collect();
     let mut folder_names: BTreeSet<String> = variables.keys().cloned().collect();
     // The command line overrides files, which override folders.
     let mut variables: BTreeMap<String, (Path, Option<String>)> =
@@ -369,7 +368,8 @@ pub async fn run_with(
         .and_then(|log| line_filter.map(|line_filter| line_filter(log)));
     // Acquire the leases last, so that nothing can fail before the command starts.
     let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose, &mut files).await?;
-    let (lease_variables, lost) = (leases.variables(), watches.as_ref().map(Watches::lost));
+    let lease_variables = leases.variables();
+    let lost = watches.as_ref().map(Watches::lost);
     let masked = (!run.no_mask).then(|| masking::masked(&values, leases.passwords(), &guard));
     let variable_count = values.len() - file_variables.len();
     let variables = values.into_iter().take(variable_count);

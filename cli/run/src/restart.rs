@@ -183,7 +183,8 @@ pub(super) async fn run_until_change(
         return Ok(outcome(command.await?, false));
     };
     let signals = signals::watch(&[]).map_err(|error| local(format!("signals cannot be watched: {error}")))?;
-    let (client, max_delay) = (watches.client.clone(), watches.max_delay);
+    let client = watches.client.clone();
+    let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
     let mut change = pin!(watches.changed());
     let mut changed_path = None;

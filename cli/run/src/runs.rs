@@ -53,8 +53,13 @@ fn list(settings: &Settings) -> Result<(), Error> {
 }
 
 fn summary(name: &str, lines: &[Line], now: u64, settings: &Settings) -> Record {
-    let (mut started_ms, mut command_line, mut api_names) = (0, String::new(), String::new());
-    let (mut calls, mut requests, mut refusals, mut code) = (0, 0, 0, None);
+    let mut started_ms = 0;
+    let mut command_line = String::new();
+    let mut api_names = String::new();
+    let mut calls = 0;
+    let mut requests = 0;
+    let mut refusals = 0;
+    let mut code = None;
     for line in lines {
         match line {
             Line::Started { time_ms, command, apis } => {

@@ -86,12 +86,13 @@ pub(super) fn read(
             );
         }
     }
-    let repositories = Mutex::new(BTreeSet::from_iter(
+    let repositories = Mutex::new(
         roots
             .iter()
             .filter(|root| root.is_dir() && history::is_in_repository(root))
-            .cloned(),
-    ));
+            .cloned()
+            .collect::<BTreeSet<_>>(),
+    );
     let should_enter = |entry: &DirEntry| {
         let path = entry.path();
         if entry.file_name() == ".git" {
@@ -185,7 +186,8 @@ pub(super) fn read_all(reader: impl BufRead, source: Source<'_>, findings: &Find
 
 /// Passes each chunk of a text to `take`, as UTF-8 and with the number of its first line.
 pub(super) fn for_each_chunk(mut reader: impl BufRead, mut take: impl FnMut(&[u8], usize)) -> io::Result<()> {
-    let (mut chunk, mut line) = (Vec::with_capacity(1 << 16), 1);
+    let mut chunk = Vec::with_capacity(1 << 16);
+    let mut line = 1;
     if text::has_mark(reader.fill_buf()?) {
         // UTF-16 cannot be cut at a line feed's byte.
         reader.by_ref().take(BYTES_MAX).read_to_end(&mut chunk)?;

@@ -110,7 +110,8 @@ impl Findings {
     /// Searches a text for keys. `line` is the number of its first line in the file.
     pub(super) fn search(&self, bytes: &[u8], Source { path, place, commit }: Source<'_>, mut line: usize) {
         let text = std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from);
-        let (keys, mut counted_to) = (self.forms.find(&text, place), 0);
+        let keys = self.forms.find(&text, place);
+        let mut counted_to = 0;
         let state = &mut *self.state();
         for key in keys {
             line += text
@@ -202,10 +203,8 @@ impl Findings {
 
     pub(super) fn record_history(&self, repository: &Path, read: &Read, max_commits: u32) {
         self.state().commits += read.commits as usize;
-        let (git, commits) = (
-            repository.join(".git"),
-            counted(read.commits as usize, "commit", "commits"),
-        );
+        let git = repository.join(".git");
+        let commits = counted(read.commits as usize, "commit", "commits");
         let hint = match &read.failure {
             Some(reason) => return self.report_unreadable(&git, &format!("after {commits}, {reason}")),
             None if read.commits == max_commits => "--commits reads more",
@@ -281,10 +280,8 @@ impl Findings {
                 .any(|location| others_can_read(&location.path))
                 .then(|| "all users can read it".to_owned())
         });
-        let (is_leaked, account) = (
-            exposed.is_some(),
-            key.account.map(|account| format!("account {account:012}")),
-        );
+        let is_leaked = exposed.is_some();
+        let account = key.account.map(|account| format!("account {account:012}"));
         let state = exposed.into_iter().chain(account).collect::<Vec<_>>().join(", ");
         let steps = locations
             .iter()
@@ -319,7 +316,8 @@ impl Findings {
     /// Prints the findings and a summary. Returns whether everything was read and no key was found.
     pub(super) fn show(&self, settings: &Settings) -> Result<bool, Error> {
         self.bar.finish_and_clear();
-        let (state, for_people) = (self.state(), settings.output.for_people());
+        let state = self.state();
+        let for_people = settings.output.for_people();
         let is_accepted = |finding: &&Finding| {
             let mut locations = finding.locations.iter();
             (finding.first.is_none() || finding.is_accepted_in_git)
@@ -346,7 +344,7 @@ impl Findings {
             true => settings.output.folded(&rows, "")?,
             false => settings
                 .output
-                .list(&Vec::from_iter(rows.into_iter().map(|(record, _)| record)), "")?,
+                .list(&rows.into_iter().map(|(record, _)| record).collect::<Vec<_>>(), "")?,
         }
         let mut summary = format!(
             "{}{} in {} and {}",

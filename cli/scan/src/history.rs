@@ -187,7 +187,8 @@ fn unquoted(name: &[u8]) -> PathBuf {
     let [b'"', quoted @ .., b'"'] = name.trim_ascii_end() else {
         return OsStr::from_bytes(name.trim_ascii_end()).into();
     };
-    let (mut bytes, mut name) = (quoted.iter().copied(), Vec::new());
+    let mut bytes = quoted.iter().copied();
+    let mut name = Vec::new();
     while let Some(byte) = bytes.next() {
         let escaped = if byte == b'\\' { bytes.next() } else { None };
         name.push(match escaped {
@@ -209,7 +210,9 @@ fn unquoted(name: &[u8]) -> PathBuf {
 
 fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
     let (mut blob, mut result) = (String::new(), Ok(()));
-    let (mut added, mut line, mut in_header) = (Added::default(), Vec::new(), false);
+    let mut added = Added::default();
+    let mut line = Vec::new();
+    let mut in_header = false;
     loop {
         line.clear();
         patches.by_ref().take(BYTES_MAX).read_until(b'\n', &mut line)?;

@@ -55,10 +55,8 @@ pub fn forms(settings: &Settings) -> Result<Forms, Error> {
 /// Scans, prints the findings, and returns the exit code.
 pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     let canonical = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
-    let (current_dir, home) = (
-        canonical(Path::new("."))?,
-        home().and_then(|home| home.canonicalize().ok()),
-    );
+    let current_dir = canonical(Path::new("."))?;
+    let home = home().and_then(|home| home.canonicalize().ok());
     let (input, named_paths): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
     let mut roots = named_paths
         .into_iter()

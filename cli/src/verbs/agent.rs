@@ -333,7 +333,7 @@ fn principal_record(principal: &v1::Principal, now_ms: u64) -> Record {
         .with("suspended", principal.suspended)
         .with(
             "suspended_from",
-            Vec::from_iter(principal.suspensions.iter().map(suspension)),
+            principal.suspensions.iter().map(suspension).collect::<Vec<_>>(),
         )
         .with("invited_until", time(principal.invited_until_ms))
         .with("groups", principal.groups.clone())

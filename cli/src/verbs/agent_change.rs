@@ -245,7 +245,8 @@ fn groups(principal: &v1::Principal, join: &[String], leave: &[String]) -> Resul
 
 /// Returns the keys that replace the agent's current keys. Fails if the agent could not use them.
 fn replacement_keys(principal: &v1::Principal, publics: &[Public], now_ms: u64) -> Result<Vec<Bytes>, Error> {
-    let (name, id) = (&principal.name, hex::encode(&principal.id));
+    let name = &principal.name;
+    let id = hex::encode(&principal.id);
     let rejection = |message: String| {
         usage(message).next(format!(
             "symbolon identity new {name} --principal {id} --out new.identity"

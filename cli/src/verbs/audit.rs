@@ -190,7 +190,10 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         None => Box::new(std::io::stdout().lock()),
     };
     let destination = export.to.as_deref().unwrap_or_else(|| Path::new("standard output"));
-    let (mut count, mut stopped, mut closed, mut failed) = (0, false, false, None);
+    let mut count = 0;
+    let mut stopped = false;
+    let mut closed = false;
+    let mut failed = None;
     let (nodes, replaced) = current_and_replaced_nodes(&client, export.node).await?;
     for &node in replaced.iter().chain(&nodes) {
         let write = |entry: Entry| {
@@ -333,10 +336,8 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
         false => connect(settings).await?,
     };
     let mut nodes = selected_nodes(&client, tail.node).await?;
-    let (mut follower, mut timeout) = (
-        Follower::new(client.clone(), Cursor::new(), tail.limit),
-        2 * settings.timeout,
-    );
+    let mut follower = Follower::new(client.clone(), Cursor::new(), tail.limit);
+    let mut timeout = 2 * settings.timeout;
     loop {
         let turn = while_waiting("asking for entries", follower.turn(&nodes, timeout)).await?;
         for (node, error) in &turn.failed {

@@ -183,7 +183,9 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     let mut scanning = JoinSet::new();
     let (nodes, replaced) = current_and_replaced_nodes(&client, search.node).await?;
     for node in nodes {
-        let (client, search, archives) = (client.clone(), Arc::clone(&search), Arc::clone(&archives));
+        let client = client.clone();
+        let search = Arc::clone(&search);
+        let archives = Arc::clone(&archives);
         scanning.spawn(async move {
             let mut newest = NewestMatches::default();
             let keep = |entry| newest.keep(&search, entry);
@@ -199,7 +201,9 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         scanned.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
     }
     scanned.sort_by_key(|(node, _)| *node);
-    let (mut matches, mut failed, mut answered) = (Vec::new(), None, 0);
+    let mut matches = Vec::new();
+    let mut failed = None;
+    let mut answered = 0;
     for (node, result) in scanned {
         match result {
             Ok((scanned, entries)) => {

@@ -99,7 +99,8 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
         }
         Command::Submit { file } => {
             let bytes = read(file)?;
-            let (message, parsed) = (decode(&bytes)?, parse(&bytes)?);
+            let message = decode(&bytes)?;
+            let parsed = parse(&bytes)?;
             let (kind, what) = describe_command(&parsed);
             check_nodes_still_down(&parsed.payload, settings).await?;
             let client = connect(settings).await?;
@@ -737,7 +738,8 @@ mod tests {
 
         let key = symbolon_crypto::sign::SigningKey::generate(&mut rand::rng());
         let key = key.verifying_key();
-        let (spki, fingerprint) = (Bytes::copy_from_slice(key.spki()), hex::encode(key.fingerprint()));
+        let spki = Bytes::copy_from_slice(key.spki());
+        let fingerprint = hex::encode(key.fingerprint());
         let register = v1::RegisterPrincipal {
             id: Bytes::copy_from_slice(&[7; 16]),
             kind: 1,

@@ -244,7 +244,8 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
     let mut serving = 0_u16;
     let asked_ms = now_ms()?;
     let answers = client.status().await;
-    let (n, needed) = (client.roster().nodes.len(), client.roster().threshold);
+    let n = client.roster().nodes.len();
+    let needed = client.roster().threshold;
     let advances = log_time_advances(&answers, needed);
     let lost = status::lost(&answers);
     let known = answers

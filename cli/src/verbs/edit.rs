@@ -158,8 +158,10 @@ impl EditorFile {
         // As git does it: the setting may have arguments.
         let failed = |error: std::io::Error| local(format!("the editor: {error}"));
         let catch = |kind| signal(kind).map_err(failed);
-        let (mut interrupt, mut quit) = (catch(SignalKind::interrupt())?, catch(SignalKind::quit())?);
-        let (mut terminate, mut hangup) = (catch(SignalKind::terminate())?, catch(SignalKind::hangup())?);
+        let mut interrupt = catch(SignalKind::interrupt())?;
+        let mut quit = catch(SignalKind::quit())?;
+        let mut terminate = catch(SignalKind::terminate())?;
+        let mut hangup = catch(SignalKind::hangup())?;
         let mut command = tokio::process::Command::new("sh");
         command
             .arg("-c")

@@ -34,7 +34,8 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
         Code::NotFound => error.next(list_folder_hint(&path)),
         _ => error,
     })?;
-    let (n, now_ms) = (client.roster().n(), now_ms()?);
+    let n = client.roster().n();
+    let now_ms = now_ms()?;
     let records: Vec<Record> = metadata
         .versions
         .iter()

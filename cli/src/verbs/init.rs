@@ -192,7 +192,8 @@ pub(super) fn check_region_spellings(nodes: &[v1::RosterNode]) -> Result<(), Err
             other.region != node.region && normalize(&other.region) == normalize(&node.region)
         };
         if let Some(other) = nodes.iter().take(position).find(is_variant) {
-            let (first, second) = (printable(&other.region), printable(&node.region));
+            let first = printable(&other.region);
+            let second = printable(&node.region);
             return Err(
                 usage(format!("the regions '{first}' and '{second}' seem to be the same"))
                     .because(format!(

@@ -150,7 +150,9 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         Some(present) => (present.set.unwrap_or_default().id, present.revision),
         None => (Bytes::copy_from_slice(&rand::random::<[u8; 16]>()), 0),
     };
-    let (name, fetched, saved) = (set.name.clone(), set.fetched, add.saving.is_saved());
+    let name = set.name.clone();
+    let fetched = set.fetched;
+    let saved = add.saving.is_saved();
     let group_prefix = format!("Group::\"{name}:");
     let policies = while_waiting("asking for the policies", client.policies()).await?;
     let rights = match policies
@@ -180,7 +182,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
 /// Reports whether the nodes can fetch the issuer's keys, and why not. Without the keys, every login would fail later.
 async fn report_key_fetch(client: &Client, name: &str) -> Result<(), Error> {
     let roster = client.roster();
-    let (nodes, needed) = (roster.nodes.len(), usize::from(roster.threshold));
+    let nodes = roster.nodes.len();
+    let needed = usize::from(roster.threshold);
     let polling = async {
         let mut faults = Vec::new();
         for _ in 0..KEY_POLLS_MAX {

@@ -200,10 +200,8 @@ fn use_identity(invitation: &Invitation, out: PathBuf, settings: &Settings) -> R
 /// Runs `join`.
 pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
     let invitation = Invitation::parse(&read()?)?;
-    let (joined, name) = (
-        accept(&invitation, join.out.as_deref(), settings).await?,
-        context(&invitation),
-    );
+    let joined = accept(&invitation, join.out.as_deref(), settings).await?;
+    let name = context(&invitation);
     say(&format!(
         "this machine is {} now\n  next     symbolon {}doctor",
         invitation.name(),

@@ -94,10 +94,8 @@ enum SetRoleChoice {
 
 /// Returns how programs verify a database with TLS. If this machine trusts other CAs than the system's, these are stored.
 fn verification() -> Result<Verification, Error> {
-    let (trusted, system) = (
-        symbolon_http::trusted_certificates(),
-        symbolon_http::system_certificates(),
-    );
+    let trusted = symbolon_http::trusted_certificates();
+    let system = symbolon_http::system_certificates();
     let custom: Vec<&[u8]> = trusted
         .iter()
         .filter(|ca| !system.contains(ca))
@@ -148,7 +146,9 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
 
 /// Runs `lease add`.
 async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
-    let (name, path, for_s) = (&new.role, new.role.path(), new.term.as_secs());
+    let name = &new.role;
+    let path = new.role.path();
+    let for_s = new.term.as_secs();
     if !(TTL_S_MIN..=TTL_S_MAX).contains(&for_s) {
         return Err(usage("--for is between 30s and 24h").because("a program renews its lease for as long as it runs"));
     }
@@ -399,7 +399,7 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
     };
     if outcome.is_ok() || !leases.is_empty() {
         settings.output.list(
-            &Vec::from_iter(leases.into_iter().map(to_record)),
+            &leases.into_iter().map(to_record).collect::<Vec<_>>(),
             "no program has a lease",
         )?;
     }

@@ -75,7 +75,8 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         return Ok(DONE);
     }
     let client = connect(settings).await?;
-    let (mut entries, mut after) = (Vec::new(), list.after.clone());
+    let mut entries = Vec::new();
+    let mut after = list.after.clone();
     let mut remaining = list.limit;
     let mut more = true;
     while more && remaining > 0 {

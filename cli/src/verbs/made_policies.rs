@@ -62,7 +62,11 @@ impl PolicyChange {
 
     /// Returns the paths of the new files, for use in messages.
     pub(super) fn paths(&self) -> String {
-        Vec::from_iter(self.files.iter().map(|(path, _)| path.display().to_string())).join(", ")
+        self.files
+            .iter()
+            .map(|(path, _)| path.display().to_string())
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// Returns the next step to suggest after the change.

@@ -215,7 +215,8 @@ async fn move_nodes(args: &Signed, settings: &Settings) -> Result<u8, Error> {
 
 /// Splits the arguments into the numbers of the lost nodes and the entries of the new nodes.
 fn parse(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
-    let (mut leaving, mut entries) = (BTreeSet::new(), Vec::new());
+    let mut leaving = BTreeSet::new();
+    let mut entries = Vec::new();
     for argument in arguments {
         match argument.parse() {
             Ok(node) => drop(leaving.insert(node)),
@@ -230,7 +231,8 @@ fn parse(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), E
 
 /// Prints the instructions for setting up the new machines.
 fn print_setup_instructions(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<u8, Error> {
-    let (first, roster) = (client.free_index(), client.roster());
+    let first = client.free_index();
+    let roster = client.roster();
     let unseal = match answers
         .iter()
         .any(|(_, answer)| answer.as_ref().is_ok_and(|status| status.unseal.is_some()))

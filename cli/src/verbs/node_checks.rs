@@ -51,7 +51,8 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
     let silent = staying.iter().filter(|(_, answer)| answer.is_err());
     let silent: Vec<String> = silent.map(|(node, _)| node.to_string()).collect();
     if !silent.is_empty() {
-        let (live, silent_nodes) = (staying.len() - silent.len(), silent.join(" and "));
+        let live = staying.len() - silent.len();
+        let silent_nodes = silent.join(" and ");
         let message =
             format!("node {working} works and would leave, while node {silent_nodes} does not answer and would stay");
         return Err(usage(message)
@@ -104,7 +105,8 @@ async fn try_new_node(
     let Err(error) = while_waiting("trying the new node", client.reaches_new_node(entry)).await else {
         return Ok(None);
     };
-    let (node, address) = (entry.index, printable(&entry.address));
+    let node = entry.index;
+    let address = printable(&entry.address);
     let mut leaving = leaving.iter().filter_map(|node| client.roster().node(*node));
     let inherits_address = leaving.any(|node| node.address == entry.address);
     if error.code == Code::NotTheNode && !inherits_address {
@@ -185,7 +187,11 @@ fn old_clients(answers: &[Answer]) -> Option<String> {
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .flat_map(|status| &status.old_clients)
         .collect();
-    let names = Vec::from_iter(old.into_iter().map(|name| printable(name))).join(", ");
+    let names = old
+        .into_iter()
+        .map(|name| printable(name))
+        .collect::<Vec<_>>()
+        .join(", ");
     (!names.is_empty()).then(|| format!(
         "update these programs first. They use earlier builds of the client, which miss changes afterwards or refuse all nodes: {names}"
     ))

@@ -170,10 +170,8 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         "following the audit logs; {} stores the position",
         path.display()
     ));
-    let (mut follower, mut pause) = (
-        Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX),
-        Duration::ZERO,
-    );
+    let mut follower = Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX);
+    let mut pause = Duration::ZERO;
     loop {
         match catch_up(&client, &receiver, &mut follower, (&mut state, &path)).await {
             Ok(()) => {
@@ -309,7 +307,8 @@ async fn install(
     (user, no_sandbox, yes): (bool, bool, bool),
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let (systemd, unit) = (Systemd::new(user)?, format!("symbolon-{name}.service"));
+    let systemd = Systemd::new(user)?;
+    let unit = format!("symbolon-{name}.service");
     if !systemd.runs() {
         return Err(local("systemd does not run here").next("run the same command without install"));
     }

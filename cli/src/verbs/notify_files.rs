@@ -44,7 +44,8 @@ pub(super) fn move_into(
     let Some(metrics) = metrics else {
         return Ok((sandboxed, None));
     };
-    let (target, link) = (state_folder.join("metrics.prom"), metrics.with_extension("new-link"));
+    let target = state_folder.join("metrics.prom");
+    let link = metrics.with_extension("new-link");
     std::os::unix::fs::symlink(&target, &link)
         .and_then(|()| std::fs::rename(&link, metrics))
         .map_err(|error| file(metrics, &error))?;

@@ -183,7 +183,8 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             public,
             saving,
         } => {
-            let (place, new) = (place(&now, operator)?, entry(&Public::load(public)?));
+            let place = place(&now, operator)?;
+            let new = entry(&Public::load(public)?);
             check_new_operator(&now, &new, now.list.get(place))?;
             let done = format!("{} takes the place of {operator}", new.name);
             if let Some(old) = next.list.get_mut(place) {
@@ -510,7 +511,9 @@ mod tests {
 
     #[test]
     fn signers_are_told_what_changes() {
-        let (ada, bob, eve) = (operator("ada", 1), operator("bob", 2), operator("eve", 3));
+        let ada = operator("ada", 1);
+        let bob = operator("bob", 2);
+        let eve = operator("eve", 3);
         let operators = |list: &[&roster::Operator], needed| Operators {
             list: list.iter().map(|operator| (*operator).clone()).collect(),
             needed,

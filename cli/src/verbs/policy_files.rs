@@ -33,7 +33,9 @@ struct PolicyFile {
 /// Reads the policy files. A source's name is its path as given, or its path starting at the given directory. If two
 /// names are equal, both get more components of their paths.
 pub(super) fn collect(paths: &[PathBuf]) -> Result<Collected, Error> {
-    let (mut policy_files, mut left_out, mut entered) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut policy_files = Vec::new();
+    let mut left_out = Vec::new();
+    let mut entered = BTreeSet::new();
     for path in paths {
         let absolute_path = absolute(path).map_err(|error| file(path, &error))?;
         match path.is_dir() {

@@ -89,11 +89,11 @@ fn moment(text: &str) -> Result<u64, String> {
 /// Runs `policy try`.
 pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
     let set = compile(&sources(std::slice::from_ref(&args.policies))?)?;
-    let (path, time_ms) = (
-        secret_path(args.path.trim_end_matches('/'))?,
-        args.at.map_or_else(now_ms, Ok)?,
-    );
-    let (tenant, path, mut groups) = (TENANT, path.as_str(), args.groups.clone());
+    let path = secret_path(args.path.trim_end_matches('/'))?;
+    let time_ms = args.at.map_or_else(now_ms, Ok)?;
+    let tenant = TENANT;
+    let path = path.as_str();
+    let mut groups = args.groups.clone();
     let kind = match args.kind.as_str() {
         "workload" => PrincipalKind::Workload,
         "gateway" => PrincipalKind::Gateway,
@@ -154,9 +154,9 @@ pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
         ),
         None => ("refused".to_owned(), Exit::Denied),
     };
-    let alerts = Vec::from_iter(decision.alerts().iter().map(ToString::to_string));
+    let alerts: Vec<_> = decision.alerts().iter().map(ToString::to_string).collect();
     if settings.output.for_people() {
-        let flagged = String::from_iter(alerts.iter().map(|text| format!(", flagged {text:?}")));
+        let flagged: String = alerts.iter().map(|text| format!(", flagged {text:?}")).collect();
         let risk = String::from_iter(decision.risk().map(|risk| format!("; risk {risk} of 100")));
         let risks = decision
             .risks()

@@ -115,7 +115,8 @@ pub(super) async fn deliver(
         client.sign_command(&mut message)?;
         let encoded = Bytes::from(message.encode_to_vec());
         saving.write(path, &encoded)?;
-        let (needed, file) = (signatures(signatures_needed), path.display());
+        let needed = signatures(signatures_needed);
+        let file = path.display();
         say(&match signatures_needed {
             0 | 1 => format!(
                 "saved, nothing is changed yet; {needed} is needed, and it is there\n  next     symbolon command submit {file}"

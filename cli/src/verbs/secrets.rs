@@ -110,7 +110,8 @@ impl Wait {
 
 /// Runs `put`.
 pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
-    let (mut level, mut waiting) = (Level::Committed, Waiting { wait: None });
+    let mut level = Level::Committed;
+    let mut waiting = Waiting { wait: None };
     for wait in &put.wait {
         match *wait {
             Wait::Level(requested) => level = requested,
@@ -330,7 +331,8 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
         );
     }
     let client = get.waiting.connect(settings).await?;
-    let (mut secrets, mut of_folders) = (Vec::new(), BTreeSet::new());
+    let mut secrets = Vec::new();
+    let mut of_folders = BTreeSet::new();
     for path in &get.paths {
         match path.strip_suffix('/') {
             Some(folder) => {
@@ -353,7 +355,8 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let all: Vec<&str> = secrets.iter().map(|(_, path)| path.as_str()).collect();
     get.waiting.for_reads(&client, &all, &get.purpose).await?;
     let read = while_waiting("reading", client.get_many(&all, &get.purpose)).await;
-    let (mut lines, mut failures) = (Vec::with_capacity(secrets.len()), Vec::new());
+    let mut lines = Vec::with_capacity(secrets.len());
+    let mut failures = Vec::new();
     for ((name, path), opened) in secrets.iter().zip(read) {
         let opened = match opened {
             Ok(opened) => opened,

@@ -143,7 +143,8 @@ fn report_result(
 /// Asks for confirmation on a terminal. Without a terminal, `--yes` is required.
 fn confirm_destroy(path: &Path, which: &VersionSelection) -> Result<(), Error> {
     let refusal = |message: &str| usage(message).next(format!("symbolon destroy {path} … --yes"));
-    let (input, mut output) = (std::io::stdin(), std::io::stderr());
+    let input = std::io::stdin();
+    let mut output = std::io::stderr();
     if !input.is_terminal() {
         return Err(refusal(
             "nothing was destroyed: confirmation required, but standard input is not a terminal",

@@ -90,11 +90,9 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
         found.is_some_and(|(_, answer)| matches!(answer, Err(error) if error.code != Code::Sealed))
     };
     let answering = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
-    let nodes = |nodes: Vec<&u16>| Vec::from_iter(nodes.into_iter().map(u16::to_string));
-    let (silent, answering) = (
-        nodes(awaited.iter().filter(silent).collect()),
-        nodes(awaited.iter().filter(answering).collect()),
-    );
+    let nodes = |nodes: Vec<&u16>| nodes.into_iter().map(u16::to_string).collect::<Vec<_>>();
+    let silent = nodes(awaited.iter().filter(silent).collect());
+    let answering = nodes(awaited.iter().filter(answering).collect());
     let needed = answers.len() / 2 + 1;
     if !silent.is_empty() && answers.len() - silent.len().min(answers.len()) < needed {
         return format!("\n  start node {}: {needed} nodes are needed", silent.join(" or "));
@@ -259,7 +257,8 @@ fn node_warnings(node: u16, status: &StatusReply) -> Vec<String> {
 /// Returns warnings about fragments that a node lacks or cannot prove.
 fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let mut warnings = Vec::new();
-    let (total, missing) = (status.fragments, status.fragments_missing);
+    let total = status.fragments;
+    let missing = status.fragments_missing;
     if missing > 0 && total > 0 {
         let held = grouped(total.saturating_sub(missing));
         let total = grouped(total);

@@ -70,7 +70,8 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
 /// Returns the cluster that the previous entry named, if it differs from the new cluster.
 fn displaced(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<Displaced> {
     let text = |key: &str| previous_entry.get(key).and_then(toml_edit::Item::as_str);
-    let (old_endpoint, old_identity) = (text("endpoint")?, text("identity"));
+    let old_endpoint = text("endpoint")?;
+    let old_identity = text("identity");
     // A new genesis in the same directory is the same cluster, recreated.
     if old_endpoint == endpoint || old_identity == Some(identity) {
         return None;

@@ -129,7 +129,8 @@ pub async fn roster_rollback(settings: &Settings, endpoint: &Endpoint) -> Result
         .map(|node| &node.address);
     let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(roster_hosts).collect();
     let all_hosts = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
-    let (newest, options) = (cached_rosters.newest(), options(settings, None));
+    let newest = cached_rosters.newest();
+    let options = options(settings, None);
     // A replaced node that still runs also shows an earlier roster, so prefer any node that is up to date.
     let cluster_rosters = match later_rosters(&all_hosts, newest.version.checked_sub(1), &options).await {
         Ok(cluster_rosters) => cluster_rosters,

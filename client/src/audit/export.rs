@@ -74,7 +74,8 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
             .map(BufWriter::new)
             .map_err(|error| io_error(&path, &error))
     };
-    let (mut leaves, mut hashes) = (create(LEAVES_FILE)?, create(HASHES_FILE)?);
+    let mut leaves = create(LEAVES_FILE)?;
+    let mut hashes = create(HASHES_FILE)?;
     let fetched_log = walk(client, node, |leaf, hash| {
         write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf))
             .map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;

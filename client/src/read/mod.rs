@@ -270,7 +270,8 @@ impl<'a> ReadOperation<'a> {
             let hash = sha256(&bytes);
             (bytes, hash)
         };
-        let (with_body, without_body) = (encoded(true), encoded(false));
+        let with_body = encoded(true);
+        let without_body = encoded(false);
         Requests {
             client_key: *self.client.net.identity.fingerprint(),
             min_index,

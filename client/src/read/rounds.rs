@@ -345,7 +345,8 @@ impl ReadOperation<'_> {
         // Of n − t + 1 nodes at least one is honest, because at most n − t are not.
         let needed = self.client.nodes.len() + 1 - self.client.threshold();
         while let Some(liar) = outvoted(&collected.replies, needed) {
-            let (node, culprit) = (liar.node, liar.blame(Misdeed::OtherHistory));
+            let node = liar.node;
+            let culprit = liar.blame(Misdeed::OtherHistory);
             collected.replies.retain(|reply| reply.node != node);
             let error = Error::at_fault(node, Misdeed::OtherHistory);
             collected.failures.push((node, Failure::AtFault(error)));
@@ -399,7 +400,8 @@ pub(super) fn ask(
     } else {
         requests.without_body.clone()
     };
-    let (client_key, min_index) = (requests.client_key, requests.min_index);
+    let client_key = requests.client_key;
+    let min_index = requests.min_index;
     async move {
         let answer = node.request(bytes.clone(), within).await?;
         Reply::verify(

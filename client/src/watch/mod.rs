@@ -295,7 +295,8 @@ impl Watch {
                 continue;
             }
             state.has_pending_request = true;
-            let (node, after) = (state.node.clone(), self.tally.covered(index));
+            let node = state.node.clone();
+            let after = self.tally.covered(index);
             let bytes = request(&self.target, after, wait, false);
             self.polls.spawn(async move {
                 WatchResponse {

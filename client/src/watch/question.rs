@@ -60,7 +60,8 @@ impl Inner {
         for _ in 0..self.threshold() {
             round.ask(send);
         }
-        let (mut positions, mut failures) = (Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut failures = Vec::new();
         loop {
             match round.next().await {
                 Event::From(_, Ok(reply)) => positions.push(reply.upto),

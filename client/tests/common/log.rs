@@ -276,7 +276,9 @@ impl Log {
     /// The public half of a stored version, checked.
     pub fn with_dealing<T>(&self, stored: &v1::StoredVersion, f: impl FnOnce(&Dealing<'_>) -> T) -> T {
         let array = |bytes: &Bytes| <[u8; 16]>::try_from(bytes.as_ref()).unwrap();
-        let (tenant, secret, author) = (array(&stored.tenant), array(&stored.secret), array(&stored.author));
+        let tenant = array(&stored.tenant);
+        let secret = array(&stored.secret);
+        let author = array(&stored.author);
         let value = ValueContext {
             cluster: self.roster.cluster.bytes(),
             tenant: &tenant,

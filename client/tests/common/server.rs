@@ -80,7 +80,8 @@ impl NodeKeys {
     pub fn boot(&self, roster: &Roster) -> v1::BootKeys {
         let signer = self.signer(roster);
         let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
-        let (signing, tls) = (self.signing.verifying_key().spki(), self.tls.verifying_key().spki());
+        let signing = self.signing.verifying_key().spki();
+        let tls = self.tls.verifying_key().spki();
         let checkpoint = *self.checkpoint.verifying_key().as_bytes();
         v1::BootKeys {
             node: u32::from(self.index),
@@ -267,7 +268,8 @@ impl Shared {
             .unwrap();
         let client_key = Leaf::parse(&chain[0]).unwrap().key.fingerprint();
         while let Ok((send, recv)) = connection.accept_bi().await {
-            let (node, connection) = (self.clone(), connection.clone());
+            let node = self.clone();
+            let connection = connection.clone();
             tokio::spawn(async move { node.stream(connection, send, recv, client_key).await });
         }
     }
@@ -682,7 +684,8 @@ impl Shared {
         if behaviour.other_record {
             record_hash[0] ^= 1;
         }
-        let (record_chain, fragment_hash) = (log.chain(version.log_index), sha256(fragment.expose()));
+        let record_chain = log.chain(version.log_index);
+        let fragment_hash = sha256(fragment.expose());
         let request_hash = behaviour.for_request.unwrap_or_else(|| sha256(bytes));
         let signer = self.keys.signer(&self.roster);
         let leaf = signer.reply(&ReplyLeaf {

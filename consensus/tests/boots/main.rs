@@ -133,7 +133,9 @@ fn search<M: Model>(model: &M, keep_ways: bool) -> SearchResult {
     seen.insert(fingerprint(&initial));
     // How each state was reached: the place of its predecessor, and the step.
     let mut ways: Vec<(usize, Step)> = vec![(0, Step::default())];
-    let (mut layer, mut successors, mut full) = (vec![(0, initial)], Vec::new(), 0);
+    let mut layer = vec![(0, initial)];
+    let mut successors = Vec::new();
+    let mut full = 0;
     while !layer.is_empty() {
         let mut following = Vec::new();
         for (at, state) in layer {

@@ -184,12 +184,14 @@ impl State {
 
     /// Whether `by` accepts messages from `from`: yes, if it knows of no newer boot of that node.
     fn takes(&self, by: usize, from: usize, variant: Variant) -> bool {
-        let (fences, boot) = (&self.processes[by].disk.fences, self.processes[from].boot);
+        let fences = &self.processes[by].disk.fences;
+        let boot = self.processes[from].boot;
         variant == Some(Broken::NoFence) || fences[node_of(from)] <= boot
     }
 
     fn talk(&self, a: usize, b: usize, variant: Variant) -> bool {
-        let (left, right) = (&self.processes[a], &self.processes[b]);
+        let left = &self.processes[a];
+        let right = &self.processes[b];
         node_of(a) != node_of(b)
             && left.runs
             && right.runs
@@ -366,7 +368,8 @@ impl State {
     }
 
     fn ask_vote(&self, a: usize, b: usize, variant: Variant, next: &mut Vec<(Step, State)>) {
-        let (candidate, voter) = (&self.processes[a], &self.processes[b]);
+        let candidate = &self.processes[a];
+        let voter = &self.processes[b];
         let may = voter.admitted || variant == Some(Broken::VotesAtOnce);
         let id = u8::try_from(node_of(a)).unwrap();
         if candidate.role != Role::Candidate || !may {
@@ -393,7 +396,8 @@ impl State {
     }
 
     fn append(&self, a: usize, b: usize, variant: Variant, next: &mut Vec<(Step, State)>) {
-        let (leader, follower) = (&self.processes[a], &self.processes[b]);
+        let leader = &self.processes[a];
+        let follower = &self.processes[b];
         let may = follower.admitted || variant == Some(Broken::CountsAtOnce);
         let term = leader.disk.term;
         if leader.role != Role::Leader || !may || term < follower.disk.term {
@@ -417,7 +421,8 @@ impl State {
 
     /// A booted node asks the leader to log its nonce.
     fn announce(&self, p: usize, leader: usize, bounds: Bounds, next: &mut Vec<(Step, State)>) {
-        let (booted, leading) = (&self.processes[p], &self.processes[leader]);
+        let booted = &self.processes[p];
+        let leading = &self.processes[leader];
         let length = leading.disk.log.len;
         if leading.role != Role::Leader || !booted.admitted || booted.serves || booted.nonce.is_some() {
             return;

@@ -307,7 +307,8 @@ impl Seats {
 
     /// What happens when `a` reaches `b`.
     fn meet(self, state: &State, a: usize, b: usize, next: &mut Next) {
-        let (one, other) = (state.processes[a], state.processes[b]);
+        let one = state.processes[a];
+        let other = state.processes[b];
         if SEAT[a] == SEAT[b] || state.given_up(a, b) {
             return;
         }

@@ -204,7 +204,8 @@ pub fn a_wrapped_secret_of_another_length_is_refused(root: &dyn RootOfTrust) {
 
 /// Checks that one key cannot unwrap what another key of the same root wrapped.
 pub fn a_secret_wrapped_by_another_key_is_refused(root: &dyn RootOfTrust) {
-    let (key, other) = (TestKey::wrapping(root), TestKey::wrapping(root));
+    let key = TestKey::wrapping(root);
+    let other = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(5)).expect("a wrapped secret");
     assert_refused(root, &other.label, &wrapped);
     key.destroy();

@@ -208,7 +208,9 @@ pub(super) struct Coins {
 
 impl Coins {
     fn from_seed(seed: &Seed, binding: &Binding, sharing: &Sharing) -> Self {
-        let (vctx, sctx, header_hash) = (&binding.vctx, &binding.sctx, &sha256(&binding.header));
+        let vctx = &binding.vctx;
+        let sctx = &binding.sctx;
+        let header_hash = &sha256(&binding.header);
         let t = sharing.t();
         let secret = std::iter::once_with(|| seed.secret(vctx, header_hash));
         let f = secret.chain((1..t).map(|k| seed.coefficient(sctx, header_hash, k)));

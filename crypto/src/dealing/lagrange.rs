@@ -27,7 +27,8 @@ impl Lagrange {
     pub(crate) fn at(indices: Vec<u16>, x: u16) -> Self {
         let scalar = |index: u16| Scalar::from(u64::from(index));
         let weights = indices.iter().map(|&i| {
-            let (mut numerator, mut denominator) = (Scalar::ONE, Scalar::ONE);
+            let mut numerator = Scalar::ONE;
+            let mut denominator = Scalar::ONE;
             for &j in indices.iter().filter(|&&j| j != i) {
                 numerator *= scalar(j) - scalar(x);
                 denominator *= scalar(j) - scalar(i);

@@ -199,7 +199,8 @@ impl<'a> Dealing<'a> {
             origin,
         }
         .hash();
-        let (ciphertext_hash, header_hash) = (sha256(unchecked.ciphertext), sha256(unchecked.header));
+        let ciphertext_hash = sha256(unchecked.ciphertext);
+        let header_hash = sha256(unchecked.header);
         let dd = dealing_digest(&sctx, &key_commitment, &ciphertext_hash, &header_hash, commitments, z);
         Ok(Self {
             sharing,
@@ -294,7 +295,8 @@ fn check_ciphertext_size(found: usize) -> Result<(), BadDealing> {
 }
 
 fn parse_commitments<B: AsRef<[u8]>>(sharing: &Sharing, commitments: &[B]) -> Result<Vec<Hash>, BadDealing> {
-    let (expected, found) = (usize::from(sharing.n()), commitments.len());
+    let expected = usize::from(sharing.n());
+    let found = commitments.len();
     if found != expected {
         return Err(BadDealing::CommitmentCount { expected, found });
     }
@@ -311,7 +313,8 @@ fn parse_commitments<B: AsRef<[u8]>>(sharing: &Sharing, commitments: &[B]) -> Re
 type Coefficients = (Vec<Scalar>, Vec<[u8; 32]>);
 
 fn parse_z<B: AsRef<[u8]>>(sharing: &Sharing, z: &[B]) -> Result<Coefficients, BadDealing> {
-    let (expected, found) = (usize::from(sharing.t()), z.len());
+    let expected = usize::from(sharing.t());
+    let found = z.len();
     if found != expected {
         return Err(BadDealing::CoefficientCount { expected, found });
     }
@@ -332,7 +335,8 @@ fn parse_z<B: AsRef<[u8]>>(sharing: &Sharing, z: &[B]) -> Result<Coefficients, B
 /// # Errors
 /// [`BadDealing::SealedCount`] or [`BadDealing::SealedLength`].
 pub fn parse_sealed<B: AsRef<[u8]>>(sharing: &Sharing, sealed: &[B]) -> Result<Vec<SealedFragment>, BadDealing> {
-    let (expected, found) = (usize::from(sharing.n()), sealed.len());
+    let expected = usize::from(sharing.n());
+    let found = sealed.len();
     if found != expected {
         return Err(BadDealing::SealedCount { expected, found });
     }

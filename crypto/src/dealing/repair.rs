@@ -212,12 +212,14 @@ impl Helping {
         let mut s = Zeroizing::new(self.weight * *fragment.scalar());
         let mut gamma = Zeroizing::new(self.weight * *fragment.blinding());
         for (other, key) in &self.keys {
-            let (low, high) = (self.node.min(*other), self.node.max(*other));
+            let low = self.node.min(*other);
+            let high = self.node.max(*other);
             let mask: Secret<96> = key.expand_enc(&[MASK_LABEL, &low.to_be_bytes(), &high.to_be_bytes(), dd]);
             let scalar =
                 |half: &[u8]| scalar::reduce_wide(&Secret::fill(|wide: &mut [u8; 48]| wide.copy_from_slice(half)));
             let (s_mask, gamma_mask) = mask.expose().split_at(48);
-            let (s_mask, gamma_mask) = (scalar(s_mask), scalar(gamma_mask));
+            let s_mask = scalar(s_mask);
+            let gamma_mask = scalar(gamma_mask);
             if self.node == low {
                 *s += *s_mask;
                 *gamma += *gamma_mask;
@@ -263,7 +265,8 @@ impl RepairPart {
     /// dealt.
     #[must_use]
     pub fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Fragment {
-        let (mut s, mut gamma) = (Zeroizing::new(Scalar::ZERO), Zeroizing::new(Scalar::ZERO));
+        let mut s = Zeroizing::new(Scalar::ZERO);
+        let mut gamma = Zeroizing::new(Scalar::ZERO);
         for [s_term, gamma_term] in parts.into_iter().filter_map(Self::scalars) {
             *s += *s_term;
             *gamma += *gamma_term;

@@ -90,7 +90,8 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         write_nonce: &array(&case.write_nonce),
     };
     let lists = |list: &[String]| list.iter().map(|hex| bytes(hex)).collect::<Vec<_>>();
-    let (commitments, z) = (lists(&case.commitments), lists(&case.z));
+    let commitments = lists(&case.commitments);
+    let z = lists(&case.z);
     let header = header(&case.content_type);
     let unchecked = Unchecked {
         header: &header,

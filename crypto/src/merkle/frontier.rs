@@ -37,7 +37,8 @@ impl Frontier {
     /// # Errors
     /// [`BadFrontier`].
     pub fn restore(size: u64, subtrees: Vec<Hash>) -> Result<Self, BadFrontier> {
-        let (expected, found) = (count_set_bits(size), subtrees.len());
+        let expected = count_set_bits(size);
+        let found = subtrees.len();
         if expected == found {
             Ok(Self { size, subtrees })
         } else {
@@ -73,7 +74,9 @@ impl Frontier {
     /// Appends a leaf, given by its hash. Calls `completed` with (level, index, hash) for each subtree that this
     /// completes, starting with the leaf itself.
     pub fn append(&mut self, leaf: Hash, mut completed: impl FnMut(u8, u64, &Hash)) {
-        let (mut level, mut index, mut hash) = (0, self.size, leaf);
+        let mut level = 0;
+        let mut index = self.size;
+        let mut hash = leaf;
         completed(level, index, &hash);
         while index & 1 == 1 {
             // The stack has one subtree for each bit that is set in the size, so this does not fail.

@@ -150,7 +150,9 @@ pub fn inclusion_root(leaf: &Hash, index: u64, size: u64, path: &[Hash]) -> Resu
     if path.len() > PROOF_HASHES_MAX {
         return Err(BadProof::Length);
     }
-    let (mut node, mut last, mut hash) = (index, size - 1, *leaf);
+    let mut node = index;
+    let mut last = size - 1;
+    let mut hash = *leaf;
     for sibling in path {
         if last == 0 {
             return Err(BadProof::Length);

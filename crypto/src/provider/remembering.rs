@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn signature_cache_is_bounded() {
-        let (key, provider) = (key(1), Remembering::new(Portable, 4));
+        let key = key(1);
+        let provider = Remembering::new(Portable, 4);
         for message in 0..10_u8 {
             provider
                 .p256(key.verifying_key(), &[message], &key.sign(&[message]))

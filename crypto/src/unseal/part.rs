@@ -35,7 +35,8 @@ impl NodePoint {
             true => (0, &[0; 32]),
             false => (node, identity),
         };
-        let (node, generation) = (node.to_be_bytes(), generation.to_be_bytes());
+        let node = node.to_be_bytes();
+        let generation = generation.to_be_bytes();
         let hash_input = enc(&[cluster, &node, identity, &generation]);
         #[expect(
             clippy::expect_used,
@@ -137,7 +138,8 @@ impl Part {
         let bytes = bytes.expose();
         let value = Zeroizing::new(*bytes.first_chunk::<33>().ok_or(WrongPart)?);
         let proof = *bytes.last_chunk::<64>().ok_or(WrongPart)?;
-        let (point, public) = (parse(&value).ok_or(WrongPart)?, parse(public_share).ok_or(WrongPart)?);
+        let point = parse(&value).ok_or(WrongPart)?;
+        let public = parse(public_share).ok_or(WrongPart)?;
         let (proof_challenge, response) = parse_proof(&proof).ok_or(WrongPart)?;
         let nonce_points = [
             ProjectivePoint::GENERATOR * response - public * proof_challenge,

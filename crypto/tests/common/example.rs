@@ -88,7 +88,8 @@ impl Example {
 
     /// Fails unless all results matched the example and every entry was used.
     pub fn finish(self) {
-        let (wrong, seen) = (self.wrong.into_inner(), self.seen.into_inner());
+        let wrong = self.wrong.into_inner();
+        let seen = self.seen.into_inner();
         let unused: Vec<_> = self.entries.iter().filter(|(name, _)| !seen.contains(name)).collect();
         assert!(
             wrong.is_empty(),

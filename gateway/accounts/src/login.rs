@@ -152,7 +152,8 @@ impl Login {
         text.push_str(value.get(copied_to..).unwrap_or_default());
         let is_new_login = |login: &Self| login.user == user && login.password.expose() == password.expose();
         let is_whole = Self::find(&text, self.kind).is_ok_and(|login| is_new_login(&login));
-        let (old_user, old) = (self.user.as_str(), self.password.expose());
+        let old_user = self.user.as_str();
+        let old = self.password.expose();
         let old_remains = old != password.expose()
             && (is_assigned(&text, old, &PASSWORD_KEY_SUFFIXES) || contains_long_password(&text, old))
             || old_user != user && is_assigned(&text, old_user, &USER_KEY_SUFFIXES);
@@ -397,7 +398,8 @@ fn logins_in_pairs(value: &str, kind: Kind) -> Vec<Login> {
             };
             group.iter().filter_map(begin).collect()
         };
-        let (users, passwords) = (with_suffix(&USER_KEY_SUFFIXES), with_suffix(&PASSWORD_KEY_SUFFIXES));
+        let users = with_suffix(&USER_KEY_SUFFIXES);
+        let passwords = with_suffix(&PASSWORD_KEY_SUFFIXES);
         if let ([(_, user)], [(_, password)]) = (users.as_slice(), passwords.as_slice()) {
             logins.extend(login_at(value, (user.clone(), password.clone()), form, kind));
             continue;

@@ -85,7 +85,8 @@ impl Lease {
 }
 
 async fn managed(server: &impl Live, user: &str) -> Database {
-    let (address, password) = (server.address().clone(), Password::random());
+    let address = server.address().clone();
+    let password = Password::random();
     let mut admin = log_in(&address, "admin", &Password::new("admin")).await.unwrap();
     let accounts = admin.make_manager(user, &password).await.unwrap();
     assert!(
@@ -198,7 +199,8 @@ enum Fate {
 
 async fn a_gateway_that_dies_or_hangs_at_any_step_leaves_nothing_open(server: impl Live) {
     let database = managed(&server, MANAGER).await;
-    let (relay, mut other) = (Relay::to(server.address().port).await, open(&database).await);
+    let relay = Relay::to(server.address().port).await;
+    let mut other = open(&database).await;
     for call in [Call::Make, Call::Renew, Call::End, Call::Remove] {
         for fate in [Fate::Dies, Fate::WakesAfterTheEnd, Fate::WakesAfterTheDrop] {
             // Its voucher and its session end before the name is free again.
@@ -288,7 +290,8 @@ async fn breaks(
 
 async fn two_gateways_at_once_make_and_drop_one_account(server: impl Live) {
     let database = managed(&server, MANAGER).await;
-    let (mut one, mut other) = (open(&database).await, open(&database).await);
+    let mut one = open(&database).await;
+    let mut other = open(&database).await;
     for _ in 0..10 {
         let lease = Lease::random();
         let new = lease.asked();
@@ -307,7 +310,8 @@ async fn only_its_holder_has_a_lease() {
     let server = Redis::start().await;
     let mut lender = lender(&server).await;
     let lease = Lease::made(&mut lender).await;
-    let (own, other) = (|| lease.holder.clone(), || "00".to_owned());
+    let own = || lease.holder.clone();
+    let other = || "00".to_owned();
     for holder in &[
         Holder {
             principal: other(),
@@ -448,7 +452,8 @@ async fn on_postgres_sessions_on_a_replica_end_too() {
     let server = Server::start().await;
     let database = managed(&server, MANAGER).await;
     let mut lender = open(&database).await;
-    let (ends, stays) = (Lease::made(&mut lender).await, Lease::made(&mut lender).await);
+    let ends = Lease::made(&mut lender).await;
+    let stays = Lease::made(&mut lender).await;
     let Some(copy) = server.copy().await else { return };
     let ending = copy.client(&ends.user(), ends.password.expose()).await.unwrap();
     let staying = copy.client(&stays.user(), stays.password.expose()).await.unwrap();
@@ -495,7 +500,8 @@ async fn on_mysql_what_a_lease_has_made_goes_on_working() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_redis_leases_outlast_a_restart_reach_replicas_and_are_no_admins() {
-    let (mut server, replica) = (Redis::start().await, Redis::start().await);
+    let mut server = Redis::start().await;
+    let replica = Redis::start().await;
     server
         .ask::<()>("ACL SETUSER shop +@all (~other:* +@all)")
         .await
@@ -614,7 +620,8 @@ async fn on_postgres_a_lease_that_keeps_its_own_role_cancels_its_queries_and_has
             "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reports",
         )
         .await;
-    let (mut lender, lease) = (lender(&server).await, Lease::random());
+    let mut lender = lender(&server).await;
+    let lease = Lease::random();
     let options = Options {
         set_role: SetRole::Never,
         ..Options::default()

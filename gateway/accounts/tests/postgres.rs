@@ -251,7 +251,8 @@ async fn a_twin_that_somebody_dropped_is_told() {
 /// Such as a copy for tests, which has the same login.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_for_another_server_is_refused() {
-    let (world, other) = (World::new(Server::start().await).await, Server::start().await);
+    let world = World::new(Server::start().await).await;
+    let other = Server::start().await;
     let value = format!("postgres://shop:s3cret@127.0.0.1:{}/shop", other.address.port);
     world.records.put("other", &value);
     let Err(Failed::Trouble(trouble)) = add(&*world.records, "other", ("main", MONTH_S), &[], 0).await else {

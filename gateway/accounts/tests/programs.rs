@@ -83,7 +83,8 @@ async fn a_key_that_the_program_makes_is_published_and_the_one_before_it_works_u
     let works = |key: &str| world.state("mail.keys").lines().any(|line| line == key);
     for last in [Step::Recorded, Step::Changed, Step::Published] {
         let before = world.value();
-        let (records, programs) = (Arc::clone(&world.records), Arc::clone(&world.programs));
+        let records = Arc::clone(&world.records);
+        let programs = Arc::clone(&world.programs);
         let tell = move |done| assert!(done != last, "killed");
         let killed = tokio::spawn(async move { run(&*records, &programs, "mail", NOW, &tell).await });
         assert!(killed.await.unwrap_err().is_panic(), "{last:?}");

@@ -34,10 +34,8 @@ struct Fate {
 
 impl Fate {
     fn is_lost(&self) -> bool {
-        let (step, fails) = (
-            self.steps.fetch_add(1, Ordering::SeqCst) + 1,
-            self.fails.load(Ordering::SeqCst),
-        );
+        let step = self.steps.fetch_add(1, Ordering::SeqCst) + 1;
+        let fails = self.fails.load(Ordering::SeqCst);
         fails > 0 && (step == fails || self.for_good && step > fails)
     }
 
@@ -66,7 +64,8 @@ async fn line(to: SocketAddr, fate: Arc<Fate>) -> u16 {
 
 async fn pass(mut client: TcpStream, to: SocketAddr, fate: &Fate) -> std::io::Result<()> {
     let mut server = TcpStream::connect(to).await?;
-    let (mut asked, mut told) = (vec![0; 65_536], vec![0; 65_536]);
+    let mut asked = vec![0; 65_536];
+    let mut told = vec![0; 65_536];
     loop {
         tokio::select! {
             read = client.read(&mut asked) => {
@@ -180,7 +179,8 @@ async fn a_change_that_breaks_anywhere_locks_nobody_out(server: impl Live, for_g
     for leaked in [false, true] {
         let before = world.published();
         let asked = RotationRequest { leaked, ..NOW };
-        let (records, programs) = (Fragile(&world.records, &fate), Programs::default());
+        let records = Fragile(&world.records, &fate);
+        let programs = Programs::default();
         at_each_step(&world, &fate, true, || run(&records, &programs, PATH, asked, &|_| {})).await;
         let old = world.server.session(&before.user, before.password.expose()).await;
         assert!(old.is_none(), "nobody keeps an old login");

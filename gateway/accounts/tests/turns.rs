@@ -166,7 +166,8 @@ async fn of_many_at_once_one_makes_a_new_password(world: World<impl Live>) {
     let turned = Arc::new(AtomicUsize::new(0));
     let mut all = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let (records, turned) = (Arc::clone(&world.records), Arc::clone(&turned));
+        let records = Arc::clone(&world.records);
+        let turned = Arc::clone(&turned);
         all.spawn(async move {
             let outcome = run(&*records, &Programs::default(), PATH, NOW, &|_| {}).await.unwrap();
             turned.fetch_add(usize::from(matches!(outcome, Outcome::Turned(_))), Ordering::Relaxed);

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn the_last_known_anchor_is_shown_and_looked_up_once() {
-        let (anchor, lookups) = (Anchor::new([1; 32]), Cell::new(0));
+        let anchor = Anchor::new([1; 32]);
+        let lookups = Cell::new(0);
         let chain = |index: u64| [u8::try_from(index / ANCHOR_INTERVAL).unwrap() + 1; 32];
         // A snapshot left a gap from 3 × 256 on.
         let at = |applied: u64| {

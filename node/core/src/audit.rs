@@ -221,7 +221,8 @@ impl NodeAudit {
         if self.sync_scheduled.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (log, scheduled) = (self.log.clone(), Arc::clone(&self.sync_scheduled));
+        let log = self.log.clone();
+        let scheduled = Arc::clone(&self.sync_scheduled);
         self.tasks.spawn(async move {
             tokio::time::sleep(SYNC_WITHIN).await;
             // Before the sync: records written from here on need another one.

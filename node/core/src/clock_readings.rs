@@ -27,7 +27,8 @@ pub(crate) async fn work(member: Arc<Member>) {
         if member.standing().refusal().is_some() {
             continue;
         }
-        let (signer, time_ms) = (&member.boot.signer, member.host.wall_ms());
+        let signer = &member.boot.signer;
+        let time_ms = member.host.wall_ms();
         let far = member.clock_apart();
         if was_skewed != far.is_some() {
             was_skewed = far.is_some();

@@ -415,7 +415,8 @@ async fn offer(
     let Some(remembered) = ask(member, node, query).await else {
         return Ok(None);
     };
-    let (mut start, mut consistency) = (Bytes::new(), Vec::new());
+    let mut start = Bytes::new();
+    let mut consistency = Vec::new();
     if !remembered.known.is_empty() {
         let Some(known) = verify_own_checkpoint(member, &remembered.known)? else {
             tracing::warn!(

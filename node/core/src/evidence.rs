@@ -69,16 +69,15 @@ impl Boots {
             boot,
             statement: Arc::new(statement.clone()),
         };
-        let (counter, key) = (seen.boot.counter, &seen.boot.signing_key);
+        let counter = seen.boot.counter;
+        let key = &seen.boot.signing_key;
         let mut boots = self.0.lock();
         let statements = boots.entry(node).or_default();
         // Signatures over the same keys may differ; only the keys count.
         let same = |known: &VerifiedBootStatement| known.boot.counter == counter && known.boot.signing_key == *key;
         if !statements.iter().any(same) {
-            let (from, upto) = (
-                statements.partition_point(|known| known.boot.counter < counter),
-                statements.partition_point(|known| known.boot.counter <= counter),
-            );
+            let from = statements.partition_point(|known| known.boot.counter < counter);
+            let upto = statements.partition_point(|known| known.boot.counter <= counter);
             statements.insert(upto, seen.clone());
             if upto - from >= BOOTS_OF_ONE_COUNTER_KEPT {
                 statements.remove(from);

@@ -181,7 +181,8 @@ pub(crate) async fn compare(member: Arc<Member>, events: mpsc::UnboundedSender<F
         // If the repaired fragments were not stored, the disk is full, and asking again immediately would not help.
         if serves && !to_repair.is_empty() && missing < missing_before {
             tracing::info!(missing, unproven, "asking the other nodes for lost fragments");
-            let (mut search, mut regained) = (RepairRun::new(&member), 0);
+            let mut search = RepairRun::new(&member);
+            let mut regained = 0;
             for page in to_repair.chunks(VERSIONS_PER_BATCH) {
                 regained += search.regain(&member, page, &events).await;
             }
@@ -216,8 +217,11 @@ async fn count(
     events: &mpsc::UnboundedSender<FragmentEvent>,
     prove: bool,
 ) -> Result<Vec<MissingFragment>, CheckFault> {
-    let (mut after, mut all, mut to_repair) = (None, 0, Vec::new());
-    let (mut missing, mut unproven) = (CountInProgress::default(), CountInProgress::default());
+    let mut after = None;
+    let mut all = 0;
+    let mut to_repair = Vec::new();
+    let mut missing = CountInProgress::default();
+    let mut unproven = CountInProgress::default();
     loop {
         let page = {
             let reader = member.store.reader();

@@ -163,7 +163,8 @@ pub(crate) async fn work(member: Arc<Member>) {
 
 /// Fetches the keys of one issuer if that is due, and reports them if they differ from this node's last report.
 async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
-    let (key_fetcher, id) = (&member.key_fetcher, &issuer.set.id);
+    let key_fetcher = &member.key_fetcher;
+    let id = &issuer.set.id;
     {
         let mut all = key_fetcher.seen.lock();
         let seen = all.entry(id.clone()).or_insert_with(|| IssuerState {

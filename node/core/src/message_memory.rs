@@ -184,7 +184,9 @@ mod tests {
 
     #[test]
     fn requests_that_never_end_bound_their_connection_alone() {
-        let (intake, slow, other) = (intake(), Room::default(), Room::default());
+        let intake = intake();
+        let slow = Room::default();
+        let other = Room::default();
         let (mut first, mut second) = (Vec::new(), Vec::new());
         let budgets = intake.of_client(&slow);
         assert_eq!(endless(&budgets, &mut first), CLIENT_BYTES);
@@ -215,7 +217,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_replies_that_nobody_takes_bound_their_connection_alone() {
-        let (intake, slow, other) = (intake(), Room::default(), Room::default());
+        let intake = intake();
+        let slow = Room::default();
+        let other = Room::default();
         let mut held = Vec::new();
         let refused = loop {
             match intake.room_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await {

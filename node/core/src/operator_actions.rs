@@ -62,7 +62,8 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
     while !batch.is_empty() || receiver.recv_many(batch, BATCH_MAX).await > 0 {
         // Approvers and `notify` are not interested in plain writes.
         let is_notable = |entry: &v1::AuditLeaf| entry.version == 0 || !entry.policies.is_empty();
-        let (has_notable, was_full) = (batch.iter().any(is_notable), batch.len() == BATCH_MAX);
+        let has_notable = batch.iter().any(is_notable);
+        let was_full = batch.len() == BATCH_MAX;
         // Several plain writes suggest that more will follow, whose sync these entries can share.
         let can_wait = batch.len() > 1 && !has_notable && !was_full;
         record(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
@@ -152,7 +153,8 @@ pub(crate) fn change(
         Payload::Invite(invite) => {
             let registration = invite.register.clone().unwrap_or_default();
             let groups = registration.groups.join(", ");
-            let (until, expires) = (date(invite.until_ms), date(registration.expires_ms));
+            let until = date(invite.until_ms);
+            let expires = date(registration.expires_ms);
             let details = format!(
                 "owner {}; groups {groups}; until {expires}; joins until {until}",
                 registration.owner
@@ -246,7 +248,11 @@ fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: Str
         policies: vec![format!("{SIGNED_BY}{approver}")],
         principal_name: approver,
         resource: decision.holder_name.clone(),
-        purpose: Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("; "),
+        purpose: parts
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect::<Vec<_>>()
+            .join("; "),
         request_hash: hash(&command.body_hash()),
         ..base_entry(None, action, &[], at)
     }

@@ -31,7 +31,9 @@ async fn verify_log(member: &Member) -> Result<(), String> {
     let boots = own_boots::all(&member.local, &ViewAdapter::new(&view), member.node);
     let boots = boots.map_err(|fault| fault.to_string())?;
     let boots: BTreeSet<u64> = boots.iter().map(|boot| boot.boot_counter).collect();
-    let (end, mut at, mut last_boot) = (member.audit.durable(), member.audit.kept_from(), 0);
+    let end = member.audit.durable();
+    let mut at = member.audit.kept_from();
+    let mut last_boot = 0;
     while at < end {
         // While this runs, old entries may move to the archive, which compares them itself.
         at = at.max(member.audit.kept_from());
@@ -40,10 +42,8 @@ async fn verify_log(member: &Member) -> Result<(), String> {
             page => page,
         };
         let hashes = member.audit.hashes(at, ENTRIES_PER_BATCH);
-        let (page, hashes) = (
-            page.map_err(|fault| fault.to_string())?,
-            hashes.map_err(|fault| fault.to_string())?,
-        );
+        let page = page.map_err(|fault| fault.to_string())?;
+        let hashes = hashes.map_err(|fault| fault.to_string())?;
         for (offset, leaf) in page.iter().enumerate() {
             last_boot = verify_entry(member.node, leaf, hashes.get(offset), &boots, last_boot)
                 .map_err(|why| format!("entry {at} {why}"))?;

@@ -125,7 +125,8 @@ impl Answering<'_> {
             self.member.audit_witness.expedite();
             return Ok(response::Result::Proof(reply));
         };
-        let (smaller, larger) = (cosigned.size.min(request.anchored), cosigned.size.max(request.anchored));
+        let smaller = cosigned.size.min(request.anchored);
+        let larger = cosigned.size.max(request.anchored);
         let paths = log
             .inclusion(request.index, smaller)
             .and_then(|inclusion| Ok((inclusion, log.consistency(smaller, larger)?)));
@@ -147,7 +148,8 @@ impl Answering<'_> {
         // Nodes that have left since may have signed too.
         let nodes: BTreeSet<u16> = member.rosters.all().flat_map(Roster::indices).collect();
         for node in nodes {
-            let (origin, witness) = (audit::origin(cluster, node), audit::witness(cluster, node));
+            let origin = audit::origin(cluster, node);
+            let witness = audit::witness(cluster, node);
             let of_node = |(name, _): &&(String, KeyId)| *name == origin || *name == witness;
             let mut signers: Vec<&(String, KeyId)> = signed_by.iter().filter(of_node).collect();
             let mut leaf_boot = leaf_boot.filter(|_| node == member.node);
@@ -166,7 +168,8 @@ impl Answering<'_> {
                 let key = key.and_then(|key| Ed25519VerifyingKey::from_bytes(&key).ok());
                 let unmatched_before = signers.len();
                 if let Some(key) = key {
-                    let (as_log, as_witness) = (key_id(&origin, &key), cosigner_id(&witness, &key));
+                    let as_log = key_id(&origin, &key);
+                    let as_witness = cosigner_id(&witness, &key);
                     signers.retain(|(name, id)| {
                         !(*name == origin && *id == as_log || *name == witness && *id == as_witness)
                     });

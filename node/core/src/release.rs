@@ -288,7 +288,7 @@ pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
         let (rulings, waiting): (Vec<Ruling>, Vec<PendingRequest>) =
             jobs.drain(..).map(|job| (job.ruling, job.waiting)).unzip();
         count(&member.counters.groups);
-        let notable = Vec::from_iter(rulings.iter().filter_map(Ruling::news));
+        let notable: Vec<_> = rulings.iter().filter_map(Ruling::news).collect();
         match gate::record(member.audit.as_ref(), rulings).await {
             Ok(recorded) => {
                 notable

@@ -268,7 +268,8 @@ impl RepairRun {
         let (Some(missing), Some(attempt)) = (missing.get(position), attempts.get_mut(position)) else {
             return;
         };
-        let (single_missing, single_attempt) = (std::slice::from_ref(missing), std::slice::from_mut(attempt));
+        let single_missing = std::slice::from_ref(missing);
+        let single_attempt = std::slice::from_mut(attempt);
         for set in self.sets.clone() {
             let untried = |attempt: &FragmentRepair| attempt.tried.iter().all(|tried| tried.set != set);
             self.round(member, single_missing, single_attempt, (&set, false), untried)

@@ -107,7 +107,8 @@ impl Answering<'_> {
     pub(crate) async fn rights(&self, request: v1::RightsRequest) -> Answer {
         let rights = &self.member.rights;
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
-        let (mut changed, mut news) = (rights.changed.subscribe(), rights.news.subscribe());
+        let mut changed = rights.changed.subscribe();
+        let mut news = rights.news.subscribe();
         let wake_window = WAKE_SPACING * u32::try_from(rights.changed.receiver_count()).unwrap_or(u32::MAX);
         self.fresh(0).await?;
         let slot = rights.waiting.enter_up_to(&self.client.key, WAITING_PER_KEY_MAX);
@@ -182,7 +183,8 @@ impl Answering<'_> {
             }
             let all = self.member.rights.attempts.lock().shown(scene.log_time_ms);
             let level = query::feature_level(scene.view)?;
-            let (mut holders, mut visible) = (BTreeMap::new(), Vec::new());
+            let mut holders = BTreeMap::new();
+            let mut visible = Vec::new();
             for attempt in all {
                 let Ok(id) = PrincipalId::parse(&attempt.holder) else {
                     continue;
@@ -222,7 +224,8 @@ impl Answering<'_> {
             let is_named = |record: &PrincipalRecord| {
                 record.name == request.name || record.name.rsplit('/').next() == Some(&request.name)
             };
-            let (mut holders, mut page) = (Vec::new(), vec![subject.record.clone()]);
+            let mut holders = Vec::new();
+            let mut page = vec![subject.record.clone()];
             if subject.is_approver() {
                 page = query::principals(scene.view, &[], PRINCIPALS_PER_BATCH)?;
             } else if !request.name.is_empty() && !is_named(&subject.record) {

@@ -130,7 +130,8 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
                 }
             }
         }
-        let (applied, grown) = (member.shown.load().applied, member.consensus.log_bytes_appended());
+        let applied = member.shown.load().applied;
+        let grown = member.consensus.log_bytes_appended();
         schedule.record_mark(newest.map_or(0, |meta| meta.index), grown);
         let is_leader = member.leads();
         let describing = member.consensus.progress().describing();

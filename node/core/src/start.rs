@@ -250,12 +250,11 @@ impl Member {
         let epochs = Arc::new(Epochs::of(&rosters)?);
         let roster = Arc::clone(&epochs.newest().roster);
         let node = boot.signer.node;
-        let (shown, boots_seen, silent) = (
-            empty_published_state(),
-            Arc::new(Boots::default()),
-            SilenceFlag::default(),
-        );
-        let (snapshots, mark_wanted) = (Arc::new(Mutex::default()), Arc::default());
+        let shown = empty_published_state();
+        let boots_seen = Arc::new(Boots::default());
+        let silent = SilenceFlag::default();
+        let snapshots = Arc::new(Mutex::default());
+        let mark_wanted = Arc::default();
         let heads = Arc::new(Mutex::new(Heads::new(node, roster.threshold)));
         let (effects, effect_receiver) = mpsc::unbounded_channel();
         let checks: Arc<dyn Provider> = Arc::clone(&provider) as _;

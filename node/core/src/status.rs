@@ -108,7 +108,8 @@ fn degraded_reason(member: &Member, standing: &Standing) -> Option<String> {
         else {
             return Some(fault.to_string());
         };
-        let (free, reserve) = (free_bytes >> 20, reserve_bytes >> 20);
+        let free = free_bytes >> 20;
+        let reserve = reserve_bytes >> 20;
         return Some(format!(
             "its disk has {free} MiB free, and needs {reserve} MiB: make room there"
         ));

@@ -71,7 +71,8 @@ impl Answering<'_> {
     pub(crate) async fn watch(&self, request: v1::WatchRequest) -> Answer {
         let target = Target::of(&request);
         let wait = Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
-        let (deadline, mut after) = (Instant::now() + wait, request.after);
+        let deadline = Instant::now() + wait;
+        let mut after = request.after;
         self.fresh(0).await?;
         let evaluation = self.evaluate(&target, after, request.now)?;
         if request.now || wait.is_zero() || evaluation.should_respond() {

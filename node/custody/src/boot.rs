@@ -28,7 +28,8 @@ pub fn statement<E>(
     identity: impl FnOnce(&[u8]) -> Result<[u8; 64], E>,
     signing: impl FnOnce(&[u8]) -> Result<[u8; 64], E>,
 ) -> Result<v1::BootKeys, E> {
-    let (signing_key, tls_key) = (keys.signing.spki(), keys.tls.spki());
+    let signing_key = keys.signing.spki();
+    let tls_key = keys.tls.spki();
     let checkpoint_key = keys.checkpoint.as_bytes();
     let signature = identity(&signer.boot(&roster.hash, signing_key, tls_key, checkpoint_key))?;
     let feature_signature = signing(&signer.feature(feature_level))?;

@@ -46,7 +46,8 @@ fn harmless_command(payload: &Bytes, interest: &Interest<'_>) -> Option<bool> {
     let command = v1::Command::decode(payload.clone()).ok()?;
     let body = v1::CommandBody::decode(command.body).ok()?;
     // If the principal or the secret is unknown, any command may concern it.
-    let (principal, secret) = (interest.principal?, interest.secret?);
+    let principal = interest.principal?;
+    let secret = interest.secret?;
     Some(match body.payload? {
         Payload::Put(put) => put.path != interest.path && put.secret != secret.bytes().as_slice(),
         Payload::Session(_) => body.principal != principal.bytes().as_slice(),

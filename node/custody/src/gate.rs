@@ -619,7 +619,9 @@ fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &D
         return None;
     }
     let missing = (1..=MISSING_MAX).find(|more| access.decide_if_approved(scene.policies, *more).allowed())?;
-    let (name, action, path) = (&access.subject.record.name, access.action.name(), access.path?);
+    let name = &access.subject.record.name;
+    let action = access.action.name();
+    let path = access.path?;
     let counted = access.counted(scene.policies);
     if let Some(rejection) = counted.no {
         return Some(Refusal {

@@ -80,7 +80,8 @@ impl Holder {
         let dealing = dealing_of(epoch, record)?;
         let place = (dealing.sctx(), dealing.dd());
         let proven = dealing.verify_fragment(point, fragment).is_ok();
-        let (aead, storage_key) = (self.provider(), self.storage_key());
+        let aead = self.provider();
+        let storage_key = self.storage_key();
         if proven {
             let sealed = seal_own_fragment(aead, storage_key, place.0, place.1, fragment);
             return Ok(RepairedFragment::Proven(sealed.map_err(|_| broken)?));

@@ -198,7 +198,8 @@ impl Model {
                 self.stage.world.tick_all(time_ms);
             }
             5 => {
-                let (who, place) = (self.below(4), ["", "db", "db/a"][self.below(3)]);
+                let who = self.below(4);
+                let place = ["", "db", "db/a"][self.below(3)];
                 for until_ms in [self.later_ms(8), self.later_ms(8)] {
                     let suspension = Some(v1::Suspension {
                         path: place.to_owned(),
@@ -240,8 +241,8 @@ impl Model {
                     false => one.until_ms > local_time_ms.max(self.now_ms()) && self.may_approve(one, path),
                 }
         };
-        let live = Vec::from_iter(self.said.iter().filter(counts));
-        let people = BTreeSet::from_iter(live.iter().map(|one| owner(one.by))).len();
+        let live: Vec<_> = self.said.iter().filter(counts).collect();
+        let people = live.iter().map(|one| owner(one.by)).collect::<BTreeSet<_>>().len();
         let people = if live.iter().any(|one| one.refused) { 0 } else { people };
         let ask = Ask {
             client_key: self.cast[holder].fingerprint(),
@@ -389,7 +390,8 @@ fn an_approver_is_recognized_by_the_last_part_of_their_name() {
 
 #[test]
 fn approvers_are_asked_before_an_approval_expires_and_not_by_a_lease_afterwards() {
-    let (extension, renewal) = ("export [extend approval]", "export [renewal] [lease k3v7xw2mqa]");
+    let extension = "export [extend approval]";
+    let renewal = "export [renewal] [lease k3v7xw2mqa]";
     let mut model = Model::with_policies(1, |_| "true".to_owned());
     assert_eq!([model.answers(LEAD, false), model.bot_reads(extension)], [0, 0]);
     model.wait(25);

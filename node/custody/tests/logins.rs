@@ -181,7 +181,8 @@ fn a_token_counts_from_its_begin_to_its_end() {
         let changed = claims(&stage).replace(&old, &new);
         shows(&stage, &own.token(&changed))
     };
-    let (expires, issued) = (format!(r#""exp":{}"#, now_s + 300), format!(r#""iat":{now_s}"#));
+    let expires = format!(r#""exp":{}"#, now_s + 300);
+    let issued = format!(r#""iat":{now_s}"#);
     assert!(why(with(expires, format!(r#""exp":{now_s}"#))).contains("it expired 0 s ago"));
     assert!(why(with(issued.clone(), format!(r#""iat":{}"#, now_s + 61))).contains("valid only in 61 s"));
     assert!(with(issued.clone(), format!(r#""iat":{}"#, now_s + 60)).is_ok());
@@ -269,7 +270,8 @@ fn each_seeded_bug_is_found_by_its_test_here() {
 fn beside_a_registered_key_a_token_is_a_second_factor_and_gives_no_rights_of_its_own() {
     let own = key("k1", 1);
     let mut stage = stage(github(&[&own]));
-    let (agent, cluster) = (stage.agent.fingerprint(), stage.world.roster.cluster);
+    let agent = stage.agent.fingerprint();
+    let cluster = stage.world.roster.cluster;
     let claims = claims(&stage).replace(
         &audience::of_client(cluster, &JOB),
         &audience::of_client(cluster, &agent),

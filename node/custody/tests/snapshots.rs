@@ -129,7 +129,8 @@ fn signatures_over_another_index_chain_or_root_are_not_counted() {
 
 #[test]
 fn signatures_of_another_cluster_s_nodes_are_not_counted() {
-    let (ours, theirs) = (World::new(1, 3, 1), World::new(2, 3, 1));
+    let ours = World::new(1, 3, 1);
+    let theirs = World::new(2, 3, 1);
     let foreign = vec![signed(&theirs, 1, &claim()), signed(&theirs, 2, &claim())];
     assert_eq!(vouching(&ours, foreign), Err(0));
 }
@@ -258,7 +259,8 @@ fn what_is_collected_for_a_claim_is_evidence_for_it_and_for_no_other() {
 
 #[test]
 fn forged_foreign_and_misshapen_signatures_are_not_kept() {
-    let (world, theirs) = (World::new(1, 3, 1), World::new(2, 3, 1));
+    let world = World::new(1, 3, 1);
+    let theirs = World::new(2, 3, 1);
     let mut collected = Collected::default();
     let good = signed(&world, 1, &claim());
     let bad = [

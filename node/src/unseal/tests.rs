@@ -283,7 +283,8 @@ fn a_wrong_part_is_refused_by_its_holder_s_name_and_counts_nothing() {
     let mut fixture = Fixture::new(2);
     let operators = Operators::of_roster(&fixture.roster);
     let node = fixture.start("quorum");
-    let (keys, others) = (fixture.ceremony(1, 2, &[0, 1]), fixture.ceremony(2, 2, &[0, 1]));
+    let keys = fixture.ceremony(1, 2, &[0, 1]);
+    let others = fixture.ceremony(2, 2, &[0, 1]);
     assert_eq!(adopt(&node, &keys, &operators), None);
     let share = others.share(&AwsLc, &fixture.keys[1]).unwrap().unwrap();
     let part = share

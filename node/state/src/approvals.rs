@@ -65,7 +65,8 @@ impl ActiveApproval {
 
     /// Returns whether both approvals come from the same person, who may have several identities.
     fn is_by_same_person(&self, other: &Self) -> bool {
-        let (own, other) = (&self.approver.record, &other.approver.record);
+        let own = &self.approver.record;
+        let other = &other.approver.record;
         normalize_name(&own.owner) == normalize_name(&other.owner)
             || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
     }
@@ -226,7 +227,8 @@ impl<'a> Access<'a> {
     /// Returns the approvals and refusals that count for this request.
     #[must_use]
     pub fn counted(&self, policies: &PolicySet) -> ApprovalTally<'a> {
-        let (action, path) = (self.action.name(), self.path.unwrap_or_default());
+        let action = self.action.name();
+        let path = self.path.unwrap_or_default();
         let mut approvers: Vec<&ActiveApproval> = Vec::new();
         for active in &self.subject.approvals {
             let approved = &active.approval.what;

@@ -210,10 +210,8 @@ pub(crate) fn agreed_clock_time(threshold: usize, readings: &[v1::Tick]) -> Opti
 /// Returns whether the clock has run steadily since the reading `since`, without being set to another time. A busy node
 /// skips readings, so their number may lag behind the elapsed time.
 fn is_steady(since: &Ahead, tick: &v1::Tick) -> bool {
-    let (readings, elapsed_ms) = (
-        tick.sequence.checked_sub(since.sequence),
-        tick.time_ms.checked_sub(since.time_ms),
-    );
+    let readings = tick.sequence.checked_sub(since.sequence);
+    let elapsed_ms = tick.time_ms.checked_sub(since.time_ms);
     (since.node, since.boot_counter) == (tick.node, tick.boot_counter)
         && readings
             .zip(elapsed_ms)

@@ -93,10 +93,8 @@ impl Machine {
         let id = SecretId::parse(&pending.secret).map_err(|_| Fault::Broken {
             rule: "a dealing has a secret",
         })?;
-        let (record_key, state_key) = (
-            keys::version(id, pending.version),
-            keys::version_state(id, pending.version),
-        );
+        let record_key = keys::version(id, pending.version);
+        let state_key = keys::version_state(id, pending.version);
         let (Some(record), Some(mut state)) = (
             load::<VersionRecord>(records, &record_key)?,
             load::<VersionState>(records, &state_key)?,
@@ -200,7 +198,9 @@ pub fn dealing_of<'a>(epoch: &'a Epoch, record: &'a VersionRecord) -> Result<Dea
         rule: "a stored dealing was checked when it was written",
     };
     let id = |bytes: &Bytes| <[u8; 16]>::try_from(bytes.as_ref()).map_err(|_| broken.clone());
-    let (tenant, secret, author) = (id(&record.tenant)?, id(&record.secret)?, id(&record.author)?);
+    let tenant = id(&record.tenant)?;
+    let secret = id(&record.secret)?;
+    let author = id(&record.author)?;
     let write_nonce = Hash::try_from(record.write_nonce.as_ref()).map_err(|_| broken.clone())?;
     let value = ValueContext {
         cluster: epoch.roster.cluster.bytes(),

@@ -277,7 +277,8 @@ pub fn children(
 ) -> Result<Children, Fault> {
     let parent = keys::folder(tenant, folder);
     let after = (!after.is_empty()).then_some(after.as_bytes());
-    let (mut page, mut truncated_at) = (Vec::new(), Vec::new());
+    let mut page = Vec::new();
+    let mut truncated_at = Vec::new();
     for (kind, folder) in [(keys::NAME_SECRET, false), (keys::NAME_FOLDER, true)] {
         let rows = view.names(kind, &parent, after, limit)?;
         let is_truncated = rows.len() == limit;

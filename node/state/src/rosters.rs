@@ -264,7 +264,8 @@ impl Machine {
             roster.nodes.sort_by_key(|node_signature| node_signature.node);
         }
         store(records, keys::roster(next.roster.version), &next.step);
-        let (step, is_incomplete) = (next.step.clone(), !next.unsigned().is_empty());
+        let step = next.step.clone();
+        let is_incomplete = !next.unsigned().is_empty();
         let mut effects = self.lose_leaving_nodes(records, log_index);
         if is_incomplete {
             effects.push(Effect::Successor);

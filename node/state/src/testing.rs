@@ -469,7 +469,8 @@ impl World {
     /// # Panics
     /// If [`World::told`] gives another outcome than apply, or is wrong about whether apply leaves a record.
     pub fn submit(&mut self, command: &v1::Command) -> v1::Outcome {
-        let (told, before) = (self.told(command), self.count(keys::DONE));
+        let told = self.told(command);
+        let before = self.count(keys::DONE);
         let outcome = self
             .apply(Kind::Command.number(), command.encode_to_vec().into())
             .outcome;
@@ -487,7 +488,8 @@ impl World {
     /// # Panics
     /// If the records do not read.
     pub fn told(&self, command: &v1::Command) -> Option<v1::Outcome> {
-        let (rules, payload) = (self.machine.rules(), command.encode_to_vec().into());
+        let rules = self.machine.rules();
+        let payload = command.encode_to_vec().into();
         outcome_without_record(&self.records, rules, self.log_time_ms(), payload).expect("memory")
     }
 

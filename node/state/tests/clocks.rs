@@ -32,7 +32,8 @@ fn log_time_is_the_lower_median_and_never_goes_back() {
 #[test]
 fn a_reading_that_was_logged_before_does_not_count_again_beside_another() {
     let (mut world, _) = world();
-    let (ahead, beside) = (world.tick(0, BIRTH_MS + 9_000), world.tick(1, BIRTH_MS + 9_000));
+    let ahead = world.tick(0, BIRTH_MS + 9_000);
+    let beside = world.tick(1, BIRTH_MS + 9_000);
     for ticks in [vec![ahead.clone()], vec![ahead, beside]] {
         assert_eq!(log_ticks(&mut world, ticks), BIRTH_MS);
     }

@@ -111,7 +111,8 @@ fn a_confirmation_by_another_key_or_out_of_order_counts_nothing() {
 #[test]
 fn confirmations_of_another_historys_dealing_do_not_count() {
     let mut scene = dealt(|_| {});
-    let (signer, indices) = (scene.world.signer(0), [scene.index]);
+    let signer = scene.world.signer(0);
+    let indices = [scene.index];
     for (of, expected) in [([7; 32], 0), (chain(&scene), 1)] {
         let signature = scene.world.nodes[0]
             .signing

@@ -161,7 +161,8 @@ impl Local {
     /// Returns the keys that a batch changes, and its database operations.
     fn ops(&self, batch: Vec<LocalOp>) -> Result<(Vec<Vec<u8>>, Vec<Op>), StoreFault> {
         let space = Space::Local;
-        let (mut keys, mut ops) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+        let mut keys = Vec::with_capacity(batch.len());
+        let mut ops = Vec::with_capacity(batch.len());
         for op in batch {
             let (LocalOp::Put(key, _) | LocalOp::Delete(key)) = &op;
             let key = keys::local(key);

@@ -136,7 +136,8 @@ async fn a_disk_that_was_put_back_does_not_make_an_acknowledged_write_disappear(
     // The old leader, which has the write, comes back and waits as well; then both hear from all others.
     let leader_store = open(&case.leader_path, case.leader);
     let back = boot(&case.net, case.leader, &leader_store, true).await;
-    let (for_rolled, for_back) = ([&case.behind, &back], [&case.behind, &rolled]);
+    let for_rolled = [&case.behind, &back];
+    let for_back = [&case.behind, &rolled];
     admit(&rolled, &for_rolled).await;
     admit(&back, &for_back).await;
     let after = propose(&[&case.behind, &rolled, &back], put("b", "1")).await.unwrap();
@@ -187,7 +188,8 @@ async fn all_three_come_up_again_after_they_were_down_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lacks_what_it_heard_of_vouches_only_for_one_that_has_it() {
-    let (net, folder) = (Net::default(), tempfile::tempdir().unwrap());
+    let net = Net::default();
+    let folder = tempfile::tempdir().unwrap();
     let booted = boot(&net, 1, &open(folder.path(), 1), true).await;
     assert!(!booted.vouches(Some((9, 9))), "it does not take part yet");
     let heard = TermAndLogEnd {

@@ -15,7 +15,8 @@ fn all_is_closed_once_the_last_handle_is_gone_whichever_thread_held_it() {
     assert!(all_closed(Duration::ZERO));
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), 1);
-    let (held, let_go) = (store.clone(), Arc::new(AtomicBool::new(false)));
+    let held = store.clone();
+    let let_go = Arc::new(AtomicBool::new(false));
     drop(store);
     assert!(!all_closed(Duration::from_millis(50)), "a handle is left");
     let flag = Arc::clone(&let_go);

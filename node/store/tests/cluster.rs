@@ -191,7 +191,8 @@ async fn frames_of_a_false_leader_do_not_stop_a_member_from_applying() {
     let three = three().await;
     let all: Vec<&Consensus> = three.members.iter().collect();
     goes_on(&all).await;
-    let (leads, term) = (leader(&all).await, all[0].status().term);
+    let leads = leader(&all).await;
+    let term = all[0].status().term;
     let victim = (*all.iter().find(|m| m.node() != leads).unwrap()).clone();
     let stale = tokio::spawn(async move {
         loop {
@@ -237,7 +238,8 @@ async fn a_restarted_leader_follows_no_other_leader_of_its_term() {
     let mut three = three().await;
     let all: Vec<&Consensus> = three.members.iter().collect();
     goes_on(&all).await;
-    let (leads, term) = (leader(&all).await, all[0].status().term);
+    let leads = leader(&all).await;
+    let term = all[0].status().term;
     for member in three.members.drain(..) {
         three.net.leave(member.node());
         member.shutdown().await;
@@ -258,7 +260,8 @@ async fn a_leader_that_contradicts_its_own_entries_is_refused() {
     for heartbeat_first in [false, true] {
         let (victim, before, written) = follower_alone(&three, &all).await;
         let (term, last) = (before + 3, (before, written));
-        let (one, two) = ((term, written + 1), (term, written + 2));
+        let one = (term, written + 1);
+        let two = (term, written + 2);
         let first = heartbeat_first.then(|| heartbeat(term, UPSTART, Some(last)));
         let given = [(last, one), (one, two), (last, one)];
         let given = given.map(|(previous, entry)| append(term, UPSTART, previous, entry));
@@ -279,7 +282,8 @@ async fn only_the_leader_that_is_followed_may_offer_a_snapshot() {
     let three = three().await;
     let all: Vec<&Consensus> = three.members.iter().collect();
     goes_on(&all).await;
-    let (leads, term) = (leader(&all).await, all[0].status().term);
+    let leads = leader(&all).await;
+    let term = all[0].status().term;
     let victim = *all.iter().find(|m| m.node() != leads).unwrap();
     for said in [term, term + 1] {
         let refused = refusal(victim.receive(UPSTART, offer(said, UPSTART, b"word")).await).unwrap();
@@ -408,7 +412,8 @@ async fn entries_that_contradict_those_being_committed_do_not_end_a_member() {
         goes_on(&all).await;
         let leads = leader(&all).await;
         let leading = *all.iter().find(|m| m.node() == leads).unwrap();
-        let (last, term) = (leading.progress().applied(), leading.status().term);
+        let last = leading.progress().applied();
+        let term = leading.status().term;
         let against = async {
             // Hit the middle of the proposal; there is no event to wait for.
             tokio::time::sleep(Duration::from_micros(micros)).await;
@@ -483,7 +488,8 @@ async fn a_restarted_member_catches_up_and_agrees_on_the_chain() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_store_fails_ends_and_says_why() {
     let disk = symbolon_store::MemoryDisk::new();
-    let (net, store) = (Net::default(), common::open_in_memory(&disk, 1));
+    let net = Net::default();
+    let store = common::open_in_memory(&disk, 1);
     let member = start(&net, 1, &store).await;
     member.initialize(members(&[1])).await.unwrap();
     propose(&[&member], put("a", "1")).await.unwrap();
@@ -498,9 +504,11 @@ async fn a_member_whose_store_fails_ends_and_says_why() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_sees_an_index_as_applied_before_its_state_is_published() {
     let disk = symbolon_store::MemoryDisk::new();
-    let (net, store) = (Net::default(), common::open_in_memory(&disk, 1));
+    let net = Net::default();
+    let store = common::open_in_memory(&disk, 1);
     let keys = common::Keys::default();
-    let (progress, published) = (Arc::clone(&keys.progress), Arc::clone(&keys.published));
+    let progress = Arc::clone(&keys.progress);
+    let published = Arc::clone(&keys.published);
     let early = Arc::clone(&keys.seen_before_published);
     let word = Arc::new(common::Word(b"word"));
     let member = common::start_with(&net, common::settings(1), &store, Box::new(keys), word).await;
@@ -529,7 +537,8 @@ async fn a_follower_that_lost_entries_gets_them_again_and_the_leader_continues()
 
     let down = three.members.remove(follower);
     stop(&three.net, down).await;
-    let (kept, old) = (three.directories[follower].path(), tempfile::tempdir().unwrap());
+    let kept = three.directories[follower].path();
+    let old = tempfile::tempdir().unwrap();
     let copied = old.path().join("copy");
     drop(open(kept, node));
     copy_folder(kept, &copied);

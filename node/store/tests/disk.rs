@@ -156,11 +156,9 @@ async fn a_changed_byte_in_a_file_is_noticed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_is_put_back_as_it_was() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, copy, back) = (
-        directory.path().join("store"),
-        directory.path().join("copy"),
-        directory.path().join("back"),
-    );
+    let store = directory.path().join("store");
+    let copy = directory.path().join("copy");
+    let back = directory.path().join("back");
     filled(&store).await;
     backup(&store, &copy).unwrap();
     restore(&copy, &back).unwrap();
@@ -181,7 +179,8 @@ async fn a_backup_is_put_back_as_it_was() {
 #[test]
 fn a_store_in_use_is_not_backed_up() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, copy) = (directory.path().join("store"), directory.path().join("copy"));
+    let store = directory.path().join("store");
+    let copy = directory.path().join("copy");
     let running = open(&store, 1);
     assert!(matches!(
         backup(&store, &copy),
@@ -195,7 +194,8 @@ fn a_store_in_use_is_not_backed_up() {
 #[test]
 fn nothing_is_overwritten_by_a_backup_or_restore() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, copy) = (directory.path().join("store"), directory.path().join("copy"));
+    let store = directory.path().join("store");
+    let copy = directory.path().join("copy");
     drop(open(&store, 1));
     backup(&store, &copy).unwrap();
     assert!(matches!(backup(&store, &copy), Err(BackupError::TargetExists { .. })));

@@ -150,7 +150,8 @@ async fn a_member_that_lags_behind_the_log_takes_over_a_snapshot() {
     let two = two_ahead(3000).await;
     let store = open(two.third.path(), 3);
     let keys = Keys::default();
-    let (applied, restored) = (Arc::clone(&keys.applied), Arc::clone(&keys.restored));
+    let applied = Arc::clone(&keys.applied);
+    let restored = Arc::clone(&keys.restored);
     let third = start_with(&two.net, settings(3), &store, Box::new(keys), Arc::new(Word(b"word"))).await;
     let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up", || third.progress().applied() >= last.index).await;
@@ -228,7 +229,8 @@ async fn a_power_cut_right_after_a_snapshot_replaced_the_state_does_not_keep_a_m
         disk: disk.clone(),
         cut: Arc::default(),
     };
-    let (store, word) = (open_in_memory(&disk, 3), Arc::new(Word(b"word")));
+    let store = open_in_memory(&disk, 3);
+    let word = Arc::new(Word(b"word"));
     let third = start_with(&two.net, settings(3), &store, Box::new(cut_off), word).await;
     eventually("the power is cut", || !third.status().running).await;
     two.net.leave(3);
@@ -244,7 +246,8 @@ async fn a_power_cut_right_after_a_snapshot_replaced_the_state_does_not_keep_a_m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_entries_are_purged_behind_a_mark_although_they_are_few() {
-    let (net, directory) = (Net::default(), tempfile::tempdir().unwrap());
+    let net = Net::default();
+    let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), 1);
     let mut settings = settings(1);
     (settings.log_kept, settings.log_bytes_kept) = (10_000, 1024 * 1024);
@@ -414,7 +417,8 @@ impl Hesitant {
 /// returned flag is set.
 async fn about_to_take_over(two: &Two) -> (Store, Consensus, Arc<AtomicBool>) {
     let store = open(two.third.path(), 3);
-    let (asked, may) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let asked = Arc::new(AtomicBool::new(false));
+    let may = Arc::new(AtomicBool::new(false));
     let hesitant = Hesitant {
         keys: Keys::default(),
         asked: Arc::clone(&asked),
@@ -432,7 +436,8 @@ async fn about_to_take_over(two: &Two) -> (Store, Consensus, Arc<AtomicBool>) {
 async fn an_offer_while_a_snapshot_comes_into_force_is_refused_and_changes_nothing() {
     let two = two_ahead(50).await;
     let (store, third, may) = about_to_take_over(&two).await;
-    let (leader, term) = (third.leader().unwrap(), third.status().term);
+    let leader = third.leader().unwrap();
+    let term = third.status().term;
     let reply = third.receive(leader, offer(term, leader, b"word")).await;
     may.store(true, Ordering::SeqCst);
     let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
@@ -464,10 +469,8 @@ async fn a_snapshot_replaces_a_state_only_once_the_others_agree_with_it() {
     let store = open(two.third.path(), 3);
     let checks = Arc::new(Checks::default());
     let (third, _) = left_behind(&two, &store, Box::new(Keys::default()), Arc::clone(&checks)).await;
-    let (before, applied) = (
-        store.view().scan(b"", None, usize::MAX).unwrap(),
-        third.progress().applied(),
-    );
+    let before = store.view().scan(b"", None, usize::MAX).unwrap();
+    let applied = third.progress().applied();
     two.net.heal();
     eventually("a refusal, or none", || {
         third.last_snapshot_refusal().is_some() || third.progress().applied() > applied
@@ -553,7 +556,8 @@ async fn a_leader_cannot_offer_a_snapshot_after_its_own_entries() {
 async fn a_snapshot_that_entries_have_overtaken_is_refused_though_they_are_not_applied_yet() {
     let two = two().await;
     let store = open(two.third.path(), 3);
-    let (asked, may) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
+    let asked = Arc::new(AtomicBool::new(false));
+    let may = Arc::new(AtomicBool::new(true));
     let hesitant = Hesitant {
         keys: Keys::default(),
         asked: Arc::clone(&asked),
@@ -567,7 +571,8 @@ async fn a_snapshot_that_entries_have_overtaken_is_refused_though_they_are_not_a
     let offered = offer_empty(term, UPSTART, (last.0, last.1 + 3), b"word");
     assert_eq!(refusal(third.receive(UPSTART, offered).await).unwrap(), None);
     for on in 1..6 {
-        let (previous, next) = ((term, last.1 + on), (term, last.1 + on + 1));
+        let previous = (term, last.1 + on);
+        let next = (term, last.1 + on + 1);
         let frame = append_committed(term, UPSTART, previous, next, previous);
         assert_eq!(refusal(third.receive(UPSTART, frame).await).unwrap(), None);
     }
@@ -632,7 +637,8 @@ async fn only_the_kept_states_stay_on_disk() {
 /// Each mark keeps a state and reads all of it: a node that sets many marks must not fill the others' disks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn marks_that_follow_each_other_closely_keep_few_states() {
-    let (net, directory) = (Net::default(), tempfile::tempdir().unwrap());
+    let net = Net::default();
+    let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), 1);
     let member = start(&net, 1, &store).await;
     member.initialize(members(&[1])).await.unwrap();
@@ -669,7 +675,8 @@ async fn marks_that_follow_each_other_closely_keep_few_states() {
 // Describing a million secrets takes minutes: a node that waited for it would be killed instead of stopping.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_stops_without_waiting_until_a_mark_is_described() {
-    let (net, directory) = (Net::default(), tempfile::tempdir().unwrap());
+    let net = Net::default();
+    let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), 1);
     let member = start(&net, 1, &store).await;
     member.initialize(members(&[1])).await.unwrap();

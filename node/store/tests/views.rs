@@ -95,7 +95,8 @@ fn readers_beside_a_writer_see_whole_commits_and_none_go_back() {
         let (mut last, mut seen) = (0, 0);
         while !ended.load(Ordering::Relaxed) {
             let view = store.reader();
-            let (first, second) = (view.get(&key(0)).unwrap(), view.get(&key(1)).unwrap());
+            let first = view.get(&key(0)).unwrap();
+            let second = view.get(&key(1)).unwrap();
             assert_eq!(first, second, "half a commit");
             let value = first.map_or(0, |bytes| u32::from_be_bytes(bytes.as_ref().try_into().unwrap()));
             assert!(value >= last, "{value} after {last}");
@@ -136,7 +137,8 @@ async fn concurrent_readers_of_an_own_record_see_the_last_write() {
         common::open(folder.path(), 1),
     ];
     for store in stores {
-        let (local, stop) = (store.local(), Arc::new(AtomicBool::new(false)));
+        let local = store.local();
+        let stop = Arc::new(AtomicBool::new(false));
         let reader = {
             let (local, stop) = (local.clone(), Arc::clone(&stop));
             std::thread::spawn(move || {

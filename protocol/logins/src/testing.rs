@@ -24,7 +24,8 @@ impl PlatformKey {
         let point = self.key.verifying_key().spki();
         let (x, y) = point.split_at(point.len() - 32);
         let (_, x) = x.split_at(x.len() - 32);
-        let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+        let x = URL_SAFE_NO_PAD.encode(x);
+        let y = URL_SAFE_NO_PAD.encode(y);
         let id = &self.id;
         format!(
             r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"{id}","use":"sig","alg":"ES256","x":"{x}","y":"{y}"}}]}}"#

@@ -99,10 +99,8 @@ impl<'a> Token<'a> {
         let [header, claims, _signature] = parts.as_slice() else {
             return Err(BadToken::Parts);
         };
-        let (header, claims) = (
-            decode_object(header, "its header")?,
-            decode_object(claims, "its content")?,
-        );
+        let header = decode_object(header, "its header")?;
+        let claims = decode_object(claims, "its content")?;
         if header.contains_key("crit") {
             return Err(BadToken::Critical);
         }

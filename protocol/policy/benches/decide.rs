@@ -117,7 +117,8 @@ fn compile(c: &mut Criterion) {
     group.sample_size(10);
     group.bench_function("1000 policies", |b| b.iter(|| set(1_000, 3)));
     group.bench_function("one file of 100 changed", |b| {
-        let (before, mut after) = (set(1_000, 3), sources(1_000, 3));
+        let before = set(1_000, 3);
+        let mut after = sources(1_000, 3);
         after.first_mut().expect("not empty").text.push('\n');
         b.iter(|| before.recompile(&after, u32::MAX).expect("compiles"));
     });

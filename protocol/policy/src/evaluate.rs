@@ -88,7 +88,8 @@ impl PreparedRequest {
         if let Some(Context::Value(attributes)) = &mut context {
             Arc::make_mut(attributes).insert(Attribute::Risk.name().into(), number(risk.into()));
         }
-        let (principal, resource) = (self.request.principal().clone(), self.request.resource().clone());
+        let principal = self.request.principal().clone();
+        let resource = self.request.resource().clone();
         self.request = CedarRequest::new_unchecked(
             principal,
             EntityUIDEntry::known(action_uid(action), None),

@@ -103,7 +103,9 @@ impl AttributeSet {
     /// if it uses `context` for anything other than reading an attribute. Entities need no such rule, since all other
     /// operations on them only read their type, id or ancestors.
     pub(crate) fn of(expression: &Expr) -> Self {
-        let (mut needs, mut context_uses, mut context_reads) = (Self::NONE, 0_usize, 0_usize);
+        let mut needs = Self::NONE;
+        let mut context_uses = 0_usize;
+        let mut context_reads = 0_usize;
         for part in expression.subexpressions() {
             let (object, names) = match part.expr_kind() {
                 ExprKind::Var(Var::Context) => {

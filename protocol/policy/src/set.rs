@@ -95,7 +95,8 @@ impl PolicySet {
     /// As `compile`.
     pub fn recompile(&self, sources: &[Source], level: u32) -> Result<Self, CompileError> {
         let ordered = check_and_sort_sources(sources)?;
-        let (vocabulary, no_sources) = (Vocabulary::at(level), CheckedSources::new());
+        let vocabulary = Vocabulary::at(level);
+        let no_sources = CheckedSources::new();
         let known = if vocabulary == self.vocabulary {
             &self.sources
         } else {
@@ -251,7 +252,8 @@ impl PolicySet {
         needs = rules().fold(needs, |needs, (_, rule)| needs.and(rule.needs));
         decision.heeds_approvals = needs.has(Attribute::Approvals);
         let mut prepared = PreparedRequest::new(&risk_request, needs)?;
-        let (is_satisfied, risks) = (prepared.evaluator(), decision.risks.insert(Vec::new()));
+        let is_satisfied = prepared.evaluator();
+        let risks = decision.risks.insert(Vec::new());
         for (points, rule) in rules() {
             match is_satisfied(&rule.expression) {
                 Ok(true) => {

@@ -376,10 +376,8 @@ fn the_order_of_sources_changes_nothing() {
     let sources = [named("a.cedar"), named("b.cedar"), named("c/d.cedar")];
     let mut reversed = sources.clone();
     reversed.reverse();
-    let (one, other) = (
-        PolicySet::compile(&sources).expect("compiles"),
-        PolicySet::compile(&reversed).expect("compiles"),
-    );
+    let one = PolicySet::compile(&sources).expect("compiles");
+    let other = PolicySet::compile(&reversed).expect("compiles");
     assert_eq!(one.hash(), other.hash());
     assert!(one.policies().eq(other.policies()));
 }
@@ -483,10 +481,8 @@ fn recompiling_a_change_equals_compiling_everything() {
         file("c", text("3")),
         file("d", text("1")),
     ];
-    let (again, anew) = (
-        before.recompile(&after, u32::MAX).expect("compiles"),
-        PolicySet::compile(&after).expect("compiles"),
-    );
+    let again = before.recompile(&after, u32::MAX).expect("compiles");
+    let anew = PolicySet::compile(&after).expect("compiles");
     assert_eq!(again.hash(), anew.hash());
     assert!(again.policies().eq(anew.policies()));
     assert_eq!(common::Ask::default().of(&again), common::Ask::default().of(&anew));

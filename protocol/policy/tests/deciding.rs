@@ -254,7 +254,8 @@ fn a_policy_can_refuse_writes_that_do_not_state_the_version_that_they_follow() {
     };
     assert!(delete.of(&set).allowed());
     let asked = |ask: Ask<'_>| *ask.of(&set).inputs_digest();
-    let (stated, plain) = (write("prod/key", Some(true)), write("prod/key", Some(false)));
+    let stated = write("prod/key", Some(true));
+    let plain = write("prod/key", Some(false));
     assert_ne!(stated.inputs_digest(), plain.inputs_digest());
     let (one, other) = (Some(true), Some(false));
     assert_eq!(

@@ -27,7 +27,9 @@ struct Ends {
 }
 
 async fn ends() -> Ends {
-    let (identity, tls, own) = (key(), key(), key());
+    let identity = key();
+    let tls = key();
+    let own = key();
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let (from, until) = (now_s - 60, now_s + 600);
     let sign = |message: &[u8]| Some(identity.sign(message));
@@ -94,7 +96,8 @@ async fn an_answer_to_a_whole_request_comes_and_one_beyond_the_limit_is_refused(
 #[tokio::test]
 async fn an_answer_before_the_whole_request_is_read_arrives() {
     let ends = ends().await;
-    let (connection, mut asking) = (ends.asking.clone(), tokio::task::JoinSet::new());
+    let connection = ends.asking.clone();
+    let mut asking = tokio::task::JoinSet::new();
     for _ in 0..16 {
         let connection = connection.clone();
         asking.spawn(async move { tokio::time::timeout(SOON, exchange(&connection, REQUEST, 100)).await });

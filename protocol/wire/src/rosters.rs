@@ -230,7 +230,8 @@ impl Rosters {
     /// [`BadStep`].
     pub fn follow(&mut self, step: &v1::RosterStep, verify: &dyn Verify) -> Result<(), BadStep> {
         let (message, next, operators) = self.verify_step(step, verify)?;
-        let (version, needed) = (next.version, usize::from(self.newest.threshold));
+        let version = next.version;
+        let needed = usize::from(self.newest.threshold);
         let signed = roster_signature(&next.hash);
         let signing_nodes = self.newest.nodes.iter().filter(|node| {
             let mut signatures = message.nodes.iter().filter(|entry| entry.node == u32::from(node.index));

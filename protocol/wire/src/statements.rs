@@ -22,7 +22,8 @@ impl Signer {
     }
 
     fn statement(&self, label: &[u8], rest: &[&[u8]]) -> Vec<u8> {
-        let (node, boot) = (self.node.to_be_bytes(), self.boot_counter.to_be_bytes());
+        let node = self.node.to_be_bytes();
+        let boot = self.boot_counter.to_be_bytes();
         enc(&[&[label], &self.fields(&node, &boot)[..], rest].concat())
     }
 

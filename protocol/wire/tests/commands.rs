@@ -92,16 +92,12 @@ fn a_command_one_byte_past_its_limit_is_refused_unparsed() {
 fn a_command_inside_a_request_has_the_same_limit_as_in_apply() {
     let beside = encoded(&command(Bytes::from(vec![0xff; COMMAND_BYTES_MAX]))).len() - COMMAND_BYTES_MAX;
     let with_body = |bytes: usize| command(Bytes::from(vec![0xff; bytes]));
-    let (fits, exceeds) = (
-        with_body(COMMAND_BYTES_MAX - beside),
-        with_body(COMMAND_BYTES_MAX - beside + 1),
-    );
+    let fits = with_body(COMMAND_BYTES_MAX - beside);
+    let exceeds = with_body(COMMAND_BYTES_MAX - beside + 1);
     assert_eq!(encoded(&fits).len(), COMMAND_BYTES_MAX);
     let refused = |command: v1::Command| {
-        let (inside, logged) = (
-            ParsedCommand::from_message(command.clone()).unwrap_err(),
-            ParsedCommand::parse(encoded(&command)).unwrap_err(),
-        );
+        let inside = ParsedCommand::from_message(command.clone()).unwrap_err();
+        let logged = ParsedCommand::parse(encoded(&command)).unwrap_err();
         assert_eq!(inside, logged);
         inside
     };

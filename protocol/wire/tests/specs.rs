@@ -82,7 +82,9 @@ fn spki(key: &SigningKey) -> Bytes {
 
 #[test]
 fn the_example_of_the_roster_specification_is_true() {
-    let (example, sealing, fragment) = (Example::of(ROSTER), Example::of(SEALING), Example::of(FRAGMENT));
+    let example = Example::of(ROSTER);
+    let sealing = Example::of(SEALING);
+    let fragment = Example::of(FRAGMENT);
     example.agrees(&sealing, "cluster");
     assert_eq!(example.text("first tenant"), fragment.text("tenant"));
     let mut message = body(&example, &sealing);
@@ -168,14 +170,16 @@ fn request(example: &Example) -> Vec<u8> {
 #[test]
 fn the_example_of_the_release_specification_is_true() {
     let example = Example::of(RELEASE);
-    let (roster, fragment) = (Example::of(ROSTER), Example::of(FRAGMENT));
+    let roster = Example::of(ROSTER);
+    let fragment = Example::of(FRAGMENT);
     for shared in ["cluster", "roster hash"] {
         example.agrees(&roster, shared);
     }
     example.agrees(&fragment, "record hash");
     let signer = signer(&example);
 
-    let (signing, tls) = (key(&example, "signing scalar"), key(&example, "TLS scalar"));
+    let signing = key(&example, "signing scalar");
+    let tls = key(&example, "TLS scalar");
     let checkpoint = checkpoint_key(&example).verifying_key();
     let statement = signer.boot(
         &example.array("roster hash"),
@@ -263,7 +267,9 @@ fn checkpoint_key(example: &Example) -> Ed25519SigningKey {
 
 #[test]
 fn the_example_of_the_audit_specification_is_true() {
-    let (example, release, fragment) = (Example::of(AUDIT), Example::of(RELEASE), Example::of(FRAGMENT));
+    let example = Example::of(AUDIT);
+    let release = Example::of(RELEASE);
+    let fragment = Example::of(FRAGMENT);
     for shared in [
         "cluster",
         "node",

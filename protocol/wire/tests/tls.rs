@@ -394,7 +394,8 @@ fn a_client_s_self_signed_certificate_is_no_node_s() {
 /// Everything that other systems compare is equal: only the signer differs.
 #[test]
 fn a_leaf_with_the_same_subject_issuer_serial_and_key_by_another_identity_is_refused() {
-    let (ours, theirs) = (leaf_by(&identity(), FROM_S, UNTIL_S), leaf_by(&key(9), FROM_S, UNTIL_S));
+    let ours = leaf_by(&identity(), FROM_S, UNTIL_S);
+    let theirs = leaf_by(&key(9), FROM_S, UNTIL_S);
     let parts = |certificate: &CertificateDer<'_>| {
         let (_, parsed) = X509Certificate::from_der(certificate).unwrap();
         let names = (parsed.subject().to_string(), parsed.issuer().to_string());

@@ -42,7 +42,8 @@ async fn still_serves(run: &Running) {
 async fn a_request_of_ten_gigabytes_is_refused_at_the_size_limit() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let (memory, node) = (Memory::of(&mut run, 1), first_node(&run));
+    let memory = Memory::of(&mut run, 1);
+    let node = first_node(&run);
     let own = endpoint("127.0.0.1:0");
     let senders = [
         ("an agent", known(&run, "reader"), Code::TooLarge, REQUEST_BYTES_MAX),
@@ -95,10 +96,8 @@ async fn the_http_port_refuses_huge_bodies_and_endless_heads() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let memory = Memory::of(&mut run, 1);
-    let (zeros, line) = (
-        vec![0; 64 * 1024],
-        [b"x: ".as_slice(), &[b'y'; 1_000], b"\r\n"].concat(),
-    );
+    let zeros = vec![0; 64 * 1024];
+    let line = [b"x: ".as_slice(), &[b'y'; 1_000], b"\r\n"].concat();
     let bodies = [
         (
             "a stated length",
@@ -138,7 +137,8 @@ async fn a_thousand_slow_http_clients_take_few_descriptors_and_block_no_probe() 
     let mut run = running().await;
     let pid = run.cluster.pid(1).unwrap();
     let descriptors = || std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-    let (before, node) = (descriptors(), run.cluster.http_address(1).unwrap());
+    let before = descriptors();
+    let node = run.cluster.http_address(1).unwrap();
     let heads = [
         "GET /metrics HTTP/1.1\r\nx: ",
         "POST /metrics HTTP/1.1\r\ncontent-length: 10000000000\r\n\r\n",
@@ -165,7 +165,8 @@ async fn a_thousand_slow_http_clients_take_few_descriptors_and_block_no_probe() 
 async fn deep_messages_are_refused_again_and_again_in_bounded_memory() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let (memory, node) = (Memory::of(&mut run, 1), first_node(&run));
+    let memory = Memory::of(&mut run, 1);
+    let node = first_node(&run);
     let own = endpoint("127.0.0.1:0");
     let nested = |levels: usize| (0..levels).fold(Vec::new(), |inner, _| enclose(&inner));
     let senders = [
@@ -205,13 +206,15 @@ const ENDLESS: usize = 250;
 async fn unfinished_requests_beyond_a_connections_budget_are_refused_and_others_served() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let (memory, node) = (Memory::of(&mut run, 1), first_node(&run));
+    let memory = Memory::of(&mut run, 1);
+    let node = first_node(&run);
     let own = endpoint("127.0.0.1:0");
     let connection = enter(&own, quic(&run, known(&run, "writer")), node).await.unwrap();
     let most = bytes::Bytes::from_static(&[0x0a; REQUEST_BYTES_MAX - 1]);
     let mut asking = JoinSet::new();
     for _ in 0..ENDLESS {
-        let (connection, most) = (connection.clone(), most.clone());
+        let connection = connection.clone();
+        let most = most.clone();
         asking.spawn(async move {
             let (mut send, mut receive) = connection.open_bi().await.unwrap();
             let mut answer = pin!(receive.read_to_end(1 << 20));
@@ -225,7 +228,9 @@ async fn unfinished_requests_beyond_a_connections_budget_are_refused_and_others_
             refusal(symbolon_wire::reply::decode_response(frame).unwrap().0.result)
         });
     }
-    let (mut beyond, mut late, mut reads) = (0, 0, tokio::time::interval(Duration::from_millis(200)));
+    let mut beyond = 0;
+    let mut late = 0;
+    let mut reads = tokio::time::interval(Duration::from_millis(200));
     while !asking.is_empty() {
         tokio::select! {
             Some(refused) = asking.join_next() => match refused.unwrap() {
@@ -274,7 +279,8 @@ const CONNECTION_KIB: u64 = 76;
 
 /// Opens as many streams as the node allows, and sends as much as it accepts on each.
 async fn fill(connection: quinn::Connection) -> usize {
-    let (body, mut held) = (bytes::Bytes::from_static(&[0x0a; GAPPY_BYTES]), Vec::new());
+    let body = bytes::Bytes::from_static(&[0x0a; GAPPY_BYTES]);
+    let mut held = Vec::new();
     while let Ok(Ok((mut send, receive))) = tokio::time::timeout(FILLING, connection.open_bi()).await {
         let sent = tokio::time::timeout(FILLING, send.write_chunk(body.clone())).await;
         held.push((send, receive));
@@ -291,10 +297,13 @@ async fn fill(connection: quinn::Connection) -> usize {
 async fn streams_with_gaps_hold_no_more_than_their_windows() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let (memory, node) = (Memory::of(&mut run, 1), first_node(&run));
-    let (passed, lost) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let memory = Memory::of(&mut run, 1);
+    let node = first_node(&run);
+    let passed = Arc::new(AtomicUsize::new(0));
+    let lost = Arc::new(AtomicUsize::new(0));
     let own = {
-        let (passed, lost) = (Arc::clone(&passed), Arc::clone(&lost));
+        let passed = Arc::clone(&passed);
+        let lost = Arc::clone(&lost);
         // Drops every second full packet after the handshake; acknowledgements are short and pass.
         lossy::endpoint("127.0.0.1:0", move |datagram| {
             let full = datagram.len() > 1_000 && datagram[0] & 0x80 == 0;
@@ -319,7 +328,9 @@ async fn streams_with_gaps_hold_no_more_than_their_windows() {
         let mut client = quic(&run, identity);
         client.transport_config(Arc::clone(&transport));
         for _ in 0..count {
-            let (own, client, entering) = (own.clone(), client.clone(), Arc::clone(&entering));
+            let own = own.clone();
+            let client = client.clone();
+            let entering = Arc::clone(&entering);
             filling.spawn(async move {
                 let turn = entering.acquire_owned().await.unwrap();
                 let entered = enter(&own, client, node).await;
@@ -340,7 +351,8 @@ async fn streams_with_gaps_hold_no_more_than_their_windows() {
         still_serves(&run).await;
         times += 1;
     }
-    let (growth, held) = (memory.growth_kib(&mut run), lost.load(Ordering::Relaxed));
+    let growth = memory.growth_kib(&mut run);
+    let held = lost.load(Ordering::Relaxed);
     println!(
         "{open} streams; {held} datagrams left out, {} sent; node 1: {} KiB before, {growth} KiB more at most; an agent \
          connected anew and read {times} times",

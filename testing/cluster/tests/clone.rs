@@ -44,7 +44,8 @@ impl Clone {
     fn start(run: &mut Running, node: u16) -> Self {
         let paths = run.cluster.paths().clone();
         let root = paths.root().join("clone");
-        let (data, token) = (root.join("data"), root.join("token"));
+        let data = root.join("data");
+        let token = root.join("token");
         run.cluster.pause(node).unwrap();
         copy(&paths.data(node), &data);
         copy(&paths.token(node), &token);

@@ -458,11 +458,14 @@ async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_h
             .unwrap();
     }
     let writers = Writers::start(&run.writer, 1);
-    let (reads, refusals) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let reads = Arc::new(AtomicU64::new(0));
+    let refusals = Arc::new(AtomicU64::new(0));
     let done = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..16)
         .map(|reader| {
-            let (client, reads, refusals) = (shared(&run.reader), Arc::clone(&reads), Arc::clone(&refusals));
+            let client = shared(&run.reader);
+            let reads = Arc::clone(&reads);
+            let refusals = Arc::clone(&refusals);
             let done = Arc::clone(&done);
             tokio::spawn(async move {
                 let mut blamed = Vec::new();
@@ -500,7 +503,8 @@ async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_h
         assert!(blamed.is_empty(), "honest nodes were blamed: {blamed:?}");
     }
     writers.stop().await;
-    let (reads, refusals) = (reads.load(Ordering::Relaxed), refusals.load(Ordering::Relaxed));
+    let reads = reads.load(Ordering::Relaxed);
+    let refusals = refusals.load(Ordering::Relaxed);
     // On a busy machine, replacing a killed leader and booting a node take time; most reads succeed nevertheless.
     assert!(refusals < reads / 4, "{refusals} reads found no quorum, {reads} did");
 }

@@ -65,7 +65,10 @@ async fn unfinished_requests_of_strangers_take_bounded_memory_and_agents_are_ser
         flood.spawn(hold(endpoint, client.clone(), node, server_name(1)));
     }
 
-    let (mut peak, mut held, mut served, mut refused) = (before, 0, 0, 0);
+    let mut peak = before;
+    let mut held = 0;
+    let mut served = 0;
+    let mut refused = 0;
     let begun = Instant::now();
     let mut reads = tokio::time::interval(Duration::from_millis(200));
     loop {
@@ -107,14 +110,18 @@ struct Flood {
 
 impl Flood {
     fn begin(run: &Running, addresses: &[String]) -> Self {
-        let (client, node) = (quic(run, stranger()), first_node(run));
+        let client = quic(run, stranger());
+        let node = first_node(run);
         let endpoints: Vec<_> = addresses.iter().map(|address| endpoint(address)).collect();
         let endpoints = Arc::new(endpoints);
-        let (tried, entered) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let tried = Arc::new(AtomicUsize::new(0));
+        let entered = Arc::new(AtomicUsize::new(0));
         let mut dialling = JoinSet::new();
         for _ in 0..DIALLING {
-            let (tried, entered) = (Arc::clone(&tried), Arc::clone(&entered));
-            let (endpoints, client) = (Arc::clone(&endpoints), client.clone());
+            let tried = Arc::clone(&tried);
+            let entered = Arc::clone(&entered);
+            let endpoints = Arc::clone(&endpoints);
+            let client = client.clone();
             dialling.spawn(async move {
                 let mut held = JoinSet::new();
                 loop {
@@ -150,12 +157,15 @@ async fn others_get_in_while_strangers_connect(strangers: usize, addresses: &[St
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let memory = Memory::of(&mut run, 1);
-    let (agent, own) = (quic(&run, known(&run, "reader")), endpoint("127.0.0.1:0"));
+    let agent = quic(&run, known(&run, "reader"));
+    let own = endpoint("127.0.0.1:0");
     let leader = run.cluster.leader(&run.operator).await.unwrap();
     let comes_back = if leader == 2 { 3 } else { 2 };
     let begun = Instant::now();
     let flood = Flood::begin(&run, addresses);
-    let (mut let_in, mut again, mut back) = (0, 0, None);
+    let mut let_in = 0;
+    let mut again = 0;
+    let mut back = None;
     let mut killed = None;
     while flood.entered() < strangers || back.is_none() {
         assert!(
@@ -184,7 +194,8 @@ async fn others_get_in_while_strangers_connect(strangers: usize, addresses: &[St
             _ => {}
         }
     }
-    let (entered, growth) = (flood.entered(), memory.growth_kib(&mut run));
+    let entered = flood.entered();
+    let growth = memory.growth_kib(&mut run);
     let seconds = begun.elapsed().as_secs_f64();
     let tried = flood.tried();
     drop(flood);
@@ -220,12 +231,17 @@ const HALF_DONE: usize = 1_500;
 async fn handshakes_that_are_left_half_done_keep_nobody_out() {
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let (memory, node) = (Memory::of(&mut run, 1), first_node(&run));
-    let (agent, own) = (quic(&run, known(&run, "reader")), endpoint("127.0.0.1:0"));
-    let (client, whole) = (quic(&run, stranger()), Arc::new(AtomicUsize::new(0)));
+    let memory = Memory::of(&mut run, 1);
+    let node = first_node(&run);
+    let agent = quic(&run, known(&run, "reader"));
+    let own = endpoint("127.0.0.1:0");
+    let client = quic(&run, stranger());
+    let whole = Arc::new(AtomicUsize::new(0));
     let mut leaving = JoinSet::new();
     for _ in 0..HALF_DONE {
-        let (client, whole, sent) = (client.clone(), Arc::clone(&whole), AtomicUsize::new(0));
+        let client = client.clone();
+        let whole = Arc::clone(&whole);
+        let sent = AtomicUsize::new(0);
         leaving.spawn(async move {
             // Sends two datagrams of a first message, and the same again with the token that validates the address;
             // then nothing.
@@ -243,7 +259,8 @@ async fn handshakes_that_are_left_half_done_keep_nobody_out() {
         let_in += 1;
         most = most.max(connections(&run).await);
     }
-    let (whole, growth) = (whole.load(Ordering::Relaxed), memory.growth_kib(&mut run));
+    let whole = whole.load(Ordering::Relaxed);
+    let growth = memory.growth_kib(&mut run);
     println!(
         "{HALF_DONE} connections, {whole} of them whole; the node worked on {most} at most; {growth} KiB more than before; an \
          agent connected anew {let_in} times"

@@ -242,13 +242,17 @@ async fn what_clients_of_real_processes_saw_is_linearizable() {
     let fickle = AgentSpec::new("fickle", &["fickle"]);
     let fickle = run.cluster.agent(&run.operator, fickle).await.unwrap();
     let fickle = Arc::new(run.cluster.client(fickle, Options::default()).await.unwrap());
-    let (writer, steady) = (shared(&run.writer), shared(&run.reader));
-    let (history, operations) = (Arc::new(History::default()), number("SYMBOLON_OPERATIONS", 10_000));
+    let writer = shared(&run.writer);
+    let steady = shared(&run.reader);
+    let history = Arc::new(History::default());
+    let operations = number("SYMBOLON_OPERATIONS", 10_000);
     let rights = run.operator.policies().await.unwrap().version;
     let mut working: Vec<_> = (0..CLIENTS)
         .map(|_| {
-            let (history, writer) = (Arc::clone(&history), Arc::clone(&writer));
-            let (steady, fickle) = (Arc::clone(&steady), Arc::clone(&fickle));
+            let history = Arc::clone(&history);
+            let writer = Arc::clone(&writer);
+            let steady = Arc::clone(&steady);
+            let fickle = Arc::clone(&fickle);
             tokio::spawn(work(history, writer, steady, fickle, operations))
         })
         .collect();

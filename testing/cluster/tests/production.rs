@@ -29,7 +29,8 @@ async fn a_production_node_has_its_memory_locked_and_leaves_no_core_or_does_not_
     }
     let process = format!("/proc/{}", run.cluster.pid(NODE).unwrap());
     let status = std::fs::read_to_string(format!("{process}/status")).unwrap();
-    let (locked, resident) = (kib(&status, "VmLck:"), kib(&status, "VmRSS:"));
+    let locked = kib(&status, "VmLck:");
+    let resident = kib(&status, "VmRSS:");
     assert!(
         resident > 0 && locked >= resident,
         "{locked} of {resident} KiB are locked"
@@ -63,7 +64,8 @@ async fn check_config_warns_if_the_address_differs_from_the_roster() {
     assert!(told.contains(&says) && told.contains("192.0.2.1:7600"), "{told}");
 
     // A roster that was cut short would keep the node from starting.
-    let (genesis, cut) = (config["genesis"].as_str().unwrap(), path.with_file_name("cut.roster"));
+    let genesis = config["genesis"].as_str().unwrap();
+    let cut = path.with_file_name("cut.roster");
     std::fs::write(&cut, &std::fs::read(path.with_file_name(genesis)).unwrap()[..900]).unwrap();
     config.insert("genesis".to_owned(), cut.display().to_string().into());
     std::fs::write(&path, config.to_string()).unwrap();

@@ -281,7 +281,8 @@ async fn a_cluster_restored_from_backups_has_their_state() {
         refused.to_string().contains("it shows boot 2; boot 3 was seen before"),
         "{refused}"
     );
-    let (reader, writer) = (client("reader").await, client("writer").await);
+    let reader = client("reader").await;
+    let writer = client("writer").await;
     let read = async |path: &str| decided(|| reader.get(path, None, "")).await;
     assert_eq!(read("prod/key").await.unwrap().value.expose(), b"kept");
     assert_eq!(read("prod/later").await.unwrap_err().code, Code::NotFound);

@@ -66,15 +66,19 @@ async fn a_leader_stopped_in_the_middle_of_writes_loses_none_that_was_acknowledg
 async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_none_from_its_old_state() {
     let mut run = running().await;
     run.writer.put("prod/key", b"0", PutOptions::default()).await.unwrap();
-    let (stop, newest) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(1)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let newest = Arc::new(AtomicU64::new(1));
     let readers: Vec<_> = (0..6)
         .map(|_| {
-            let (client, stop, newest) = (shared(&run.reader), Arc::clone(&stop), Arc::clone(&newest));
+            let client = shared(&run.reader);
+            let stop = Arc::clone(&stop);
+            let newest = Arc::clone(&newest);
             tokio::spawn(async move {
                 let (mut longest, mut reads) = (Duration::ZERO, 0_u64);
                 while !stop.load(Ordering::Relaxed) {
                     // A read must show every write that was acknowledged before it began.
-                    let (acknowledged, begun) = (newest.load(Ordering::SeqCst), Instant::now());
+                    let acknowledged = newest.load(Ordering::SeqCst);
+                    let begun = Instant::now();
                     let opened = match client.get("prod/key", None, "").await {
                         Ok(opened) => opened,
                         // Without a leader, no node can tell whether its state is fresh.
@@ -141,10 +145,13 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
     let mut run = running().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let id = run.reader.identity().principal();
-    let (stop, revoked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let revoked = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..6)
         .map(|_| {
-            let (client, stop, revoked) = (shared(&run.reader), Arc::clone(&stop), Arc::clone(&revoked));
+            let client = shared(&run.reader);
+            let stop = Arc::clone(&stop);
+            let revoked = Arc::clone(&revoked);
             tokio::spawn(async move {
                 let (mut opened, mut refused) = (0_u64, 0_u64);
                 while !stop.load(Ordering::Relaxed) {

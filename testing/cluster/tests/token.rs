@@ -60,10 +60,13 @@ struct Load {
 impl Load {
     fn start(run: &Running) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (reader, writer) = (shared(&run.reader), shared(&run.writer));
+        let reader = shared(&run.reader);
+        let writer = shared(&run.writer);
         let mut tasks = Vec::new();
         for task in 0..4 {
-            let (reader, writer, stop) = (Arc::clone(&reader), Arc::clone(&writer), Arc::clone(&stop));
+            let reader = Arc::clone(&reader);
+            let writer = Arc::clone(&writer);
+            let stop = Arc::clone(&stop);
             tasks.push(tokio::spawn(async move {
                 let mut longest = Duration::ZERO;
                 while !stop.load(Ordering::Relaxed) {

@@ -82,9 +82,12 @@ struct Readers {
 
 impl Readers {
     fn start(client: &Client, path: &'static str, value: &'static [u8]) -> Self {
-        let (stop, opened) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let opened = Arc::new(AtomicU64::new(0));
         let task = |_| {
-            let (client, stop, count) = (shared(client), Arc::clone(&stop), Arc::clone(&opened));
+            let client = shared(client);
+            let stop = Arc::clone(&stop);
+            let count = Arc::clone(&opened);
             tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     match client.get(path, None, "").await {

@@ -87,10 +87,8 @@ fn all() -> Result<(), Failure> {
             (Expected::Leak, true) => "planted, found",
             (Expected::Leak, false) => "PLANTED, MISSED",
         };
-        let (branches, tables) = (
-            rest.iter().filter(|one| one.branch).count(),
-            rest.iter().filter(|one| !one.branch).count(),
-        );
+        let branches = rest.iter().filter(|one| one.branch).count();
+let tables = rest.iter().filter(|one| !one.branch).count();
         println!(
             "{:<18} {branches:>9} {tables:>8} {:>8}  {verdict}",
             case.name,

@@ -138,8 +138,11 @@ fn bytes(rest: &mut &[u8], count: u64) -> Option<Vec<u8>> {
 fn record(rest: &mut &[u8]) -> Option<Event> {
     let (tag, after) = rest.split_first()?;
     *rest = after;
-    let (inode, value) = (number(rest)?, number(rest)?);
-    let (one, two, data) = (number(rest)?, number(rest)?, number(rest)?);
+    let inode = number(rest)?;
+    let value = number(rest)?;
+    let one = number(rest)?;
+    let two = number(rest)?;
+    let data = number(rest)?;
     let one = String::from_utf8(bytes(rest, one)?).ok()?;
     let two = String::from_utf8(bytes(rest, two)?).ok()?;
     let data = bytes(rest, data)?;

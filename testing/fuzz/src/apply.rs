@@ -24,7 +24,8 @@ struct Replica {
 
 impl Replica {
     fn new(base: &Base) -> Self {
-        let (records, machine) = (base.records.clone(), base.machine.clone());
+        let records = base.records.clone();
+        let machine = base.machine.clone();
         Self { records, machine }
     }
 
@@ -52,7 +53,8 @@ impl Replica {
 /// When an invariant is broken.
 pub fn run(data: &[u8]) {
     let base = base();
-    let (mut node, mut other) = (Replica::new(base), Replica::new(base));
+    let mut node = Replica::new(base);
+    let mut other = Replica::new(base);
     let mut earlier: Vec<(u16, Bytes)> = Vec::new();
     for (index, step) in (base.index + 1..).zip(steps::<Step>(data, STEPS_MAX)) {
         let (kind, payload) = step.entry(base, &earlier);

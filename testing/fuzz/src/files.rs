@@ -40,7 +40,9 @@ impl Export {
     fn new() -> Self {
         let (mut world, ..) = world();
         let (position, node) = NODE;
-        let (mut boots, mut leaves, mut hashes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut boots = Vec::new();
+        let mut leaves = Vec::new();
+        let mut hashes = Vec::new();
         let mut tree = Tree::new();
         let piece = |to: &mut Vec<u8>, bytes: &[u8]| write_framed(to, bytes).expect("memory takes all");
         for _ in 0..2 {

@@ -153,7 +153,8 @@ impl Disk {
     fn restored(&self) -> Witness {
         let note = self.note.lock().expect("not poisoned").clone();
         let fork = self.fork.lock().expect("not poisoned").clone();
-        let (notes, forks) = (note.map(|note| (LOG, note)), fork.map(|fork| (LOG, fork)));
+        let notes = note.map(|note| (LOG, note));
+        let forks = fork.map(|fork| (LOG, fork));
         Witness::restore(base().roster.cluster, notes, forks).expect("what was remembered is read again")
     }
 }
@@ -174,7 +175,8 @@ pub(crate) fn witness(data: &[u8]) {
     let Ok(offers) = Vec::<Offer>::arbitrary(&mut Unstructured::new(data)) else {
         return;
     };
-    let (disk, cosigner) = (Disk::default(), Ed25519SigningKey::generate(&mut rng(9)));
+    let disk = Disk::default();
+    let cosigner = Ed25519SigningKey::generate(&mut rng(9));
     let mut witness = disk.restored();
     let (mut side, mut size) = (None, 0);
     for offer in offers.iter().take(32) {
@@ -182,14 +184,12 @@ pub(crate) fn witness(data: &[u8]) {
         if offer.restarts {
             witness = disk.restored();
         }
-        let (message, cosigner) = (
-            offer.message(),
-            Cosigner {
-                name: "symbolon.invalid/fuzz/node/1",
-                key: &cosigner,
-                time_s: 1_800_000_000,
-            },
-        );
+        let message = offer.message();
+        let cosigner = Cosigner {
+            name: "symbolon.invalid/fuzz/node/1",
+            key: &cosigner,
+            time_s: 1_800_000_000,
+        };
         let key = KEY.verifying_key();
         let answered = wait(witness.offered(LOG, &key, &message, cosigner, &disk, &Portable));
         if let Ok(Answer::Cosigned(_)) = answered {

@@ -249,7 +249,8 @@ impl Gate {
         else {
             return;
         };
-        let (moment, key) = (usize::from(moment % 4), usize::from(key % 3));
+        let moment = usize::from(moment % 4);
+        let key = usize::from(key % 3);
         let (Some(scene), Some(client_key)) = (STAGE.moments.get(moment), STAGE.keys.get(key)) else {
             return;
         };

@@ -32,7 +32,8 @@ pub(crate) fn gateway_request(data: &[u8]) {
     let lines = data.split(|byte| *byte == b'\n');
     let lines: Vec<String> = lines.map(|line| URL_SAFE_NO_PAD.encode(line)).collect();
     let parts: Vec<String> = lines.chunks(2).map(|part| part.join(".")).collect();
-    let (encoded, raw) = (parts.join("~"), String::from_utf8_lossy(data));
+    let encoded = parts.join("~");
+    let raw = String::from_utf8_lossy(data);
     for voucher in [encoded.as_str(), &raw].into_iter().flat_map(Voucher::parse) {
         assert!(Voucher::parse(&voucher.expose()).is_ok());
         let rosters = Rosters::since(base().roster.as_ref().clone());
@@ -63,7 +64,8 @@ pub(crate) fn mask(data: &[u8]) {
     };
     let text: Vec<u8> = around.iter().flat_map(expand).collect();
     let masked = Arc::new(Masked::new([SECRET]).0);
-    let (mut stream, mut output) = (masked.stream(Mask::Short), Vec::new());
+    let mut stream = masked.stream(Mask::Short);
+    let mut output = Vec::new();
     for piece in text.chunks(usize::from(*size) + 1) {
         stream.push(piece, &mut output);
     }

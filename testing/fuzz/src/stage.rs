@@ -171,7 +171,8 @@ pub(crate) fn world() -> (World, [Author; 2], [Put; 2], SecretId) {
     let mut world = World::new(11, 3, 2);
     let outcome = world.set_policies(POLICIES);
     assert_eq!(outcome.code, 0, "{}", outcome.message);
-    let (mut first, second) = (world.agent("first"), world.agent("second"));
+    let mut first = world.agent("first");
+    let second = world.agent("second");
     let secret = world.secret_id();
     let opening = world.put(&mut first, PATH, secret, 1, b"sk_live_canary_51f0");
     let outcome = world.submit_put(&first, &opening);

@@ -55,7 +55,8 @@ fn recorded_writes(member: &Member) -> Vec<String> {
 fn a_node_records_applied_writes_while_its_published_state_is_behind() {
     let scenario = async {
         let mut world = World::start(1, 2, None, None).await.unwrap();
-        let (mut first, mut second) = (world.agents.pop().unwrap(), world.agents.pop().unwrap());
+        let mut first = world.agents.pop().unwrap();
+        let mut second = world.agents.pop().unwrap();
         let (_, followers) = parts(&world.cluster).await.unwrap();
         let follower = world.cluster.member(*followers.first().unwrap()).unwrap();
 

@@ -127,7 +127,8 @@ async fn perform(world: World, who: FaultyClocks, how: ClockFault, again: bool) 
         within_s: SETUP.as_secs(),
     };
     let mut agent = agents.pop().ok_or_else(late)?;
-    let (lasting, expiring) = (Key { folder: 0, secret: 0 }, Key { folder: 1, secret: 0 });
+    let lasting = Key { folder: 0, secret: 0 };
+    let expiring = Key { folder: 1, secret: 0 };
     let written = agent.put(lasting, Level::Full).await;
     if !written || !agent.put_for(expiring, Level::Full, EXPIRES_AFTER_MS).await {
         return Err(late());

@@ -225,7 +225,8 @@ impl Cluster {
 
     /// Goes on with a node's boot under the next roster.
     fn go_on(self: &Arc<Self>, node: u16) {
-        let (cluster, before) = (Arc::clone(self), self.member(node));
+        let cluster = Arc::clone(self);
+        let before = self.member(node);
         tokio::spawn(async move {
             if let Err(reason) = cluster.boot(node, before).await {
                 cluster.failed(node, reason);

@@ -220,7 +220,8 @@ impl Fault {
 pub(crate) async fn play(cluster: Arc<Cluster>, scheduled: Scheduled, clients: u16) {
     let Scheduled { at_ms, lasts_ms, fault } = scheduled;
     tokio::time::sleep(Duration::from_millis(at_ms)).await;
-    let (net, lasts) = (&cluster.site.net, Duration::from_millis(lasts_ms));
+    let net = &cluster.site.net;
+    let lasts = Duration::from_millis(lasts_ms);
     cluster
         .site
         .recorder

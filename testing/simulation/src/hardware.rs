@@ -99,7 +99,8 @@ impl Hardware {
     pub(crate) fn keys(&self, roster: &Roster, signer: &Signer) -> Keys {
         let (signing, tls, checkpoint) = {
             let mut dice = self.dice.lock();
-            let (signing, tls) = (SigningKey::generate(dice.rng()), SigningKey::generate(dice.rng()));
+            let signing = SigningKey::generate(dice.rng());
+            let tls = SigningKey::generate(dice.rng());
             (signing, tls, Ed25519SigningKey::generate(dice.rng()))
         };
         let keys = PublicKeys {

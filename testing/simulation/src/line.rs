@@ -43,7 +43,8 @@ impl simulation::World for Surroundings {
     ) -> BoxFuture<'static, Option<(Arc<dyn simulation::Line>, v1::Hello)>> {
         let site = Arc::clone(&self.0);
         let node = site.node_at(host);
-        let (key, client) = (*client_key, site.agents.get(client_key).copied().unwrap_or(OPERATORS));
+        let key = *client_key;
+        let client = site.agents.get(client_key).copied().unwrap_or(OPERATORS);
         Box::pin(async move {
             let node = node?;
             let hello = site

@@ -186,8 +186,12 @@ async fn whole(cluster: &Cluster) -> Vec<Violation> {
 fn describe(cluster: &Cluster) -> String {
     let describe = |member: Arc<Member>| {
         let status = status(&member);
-        let (missing, unproven) = (status.fragments_missing, status.fragments_unproven);
-        let (node, state, waits, roster) = (member.node, status.state, status.reason, status.roster_version);
+        let missing = status.fragments_missing;
+        let unproven = status.fragments_unproven;
+        let node = member.node;
+        let state = status.state;
+        let waits = status.reason;
+        let roster = status.roster_version;
         format!("node {node} {state} {waits}: roster {roster}, lacks {missing} fragments, cannot prove {unproven}")
     };
     let members: Vec<String> = cluster.members().into_iter().map(describe).collect();

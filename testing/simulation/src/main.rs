@@ -62,7 +62,8 @@ fn main() -> ExitCode {
         ..Settings::default()
     };
     let started = Instant::now();
-    let (total, failed) = (Mutex::new(Tally::default()), AtomicUsize::new(0));
+    let total = Mutex::new(Tally::default());
+    let failed = AtomicUsize::new(0);
     campaign::play(arguments.seeds.clone(), &settings, |seed, played| {
         let good = match played {
             Ok(report) => {
@@ -76,7 +77,8 @@ fn main() -> ExitCode {
         };
         failed.fetch_add(usize::from(!good), Ordering::Relaxed);
     });
-    let (took, failed) = (started.elapsed().as_secs_f64(), failed.into_inner());
+    let took = started.elapsed().as_secs_f64();
+    let failed = failed.into_inner();
     let seeds = arguments.seeds.end.saturating_sub(arguments.seeds.start);
     println!("{:?}", total.into_inner());
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]

@@ -197,7 +197,8 @@ async fn part(cluster: &Cluster, lasts: Duration) {
 async fn cut_off<T>(cluster: &Cluster, node: u16, until: impl Future<Output = T>) -> T {
     let net = &cluster.site.net;
     let alone = cluster.site.others(node).into_iter().flat_map(|other| {
-        let (here, there) = (Party::Node(node), Party::Node(other));
+        let here = Party::Node(node);
+        let there = Party::Node(other);
         [Rule::Cut(here, there), Rule::Cut(there, here)]
     });
     let rules: Vec<_> = alone.map(|rule| net.impose(rule)).collect();
@@ -311,10 +312,8 @@ impl ScenarioResult {
             });
         }
         // Once the liar has parted the histories of two honest nodes, a client is right to say that one of them differs.
-        let (parted, differs) = (
-            self.diverged_ms.is_some(),
-            symbolon_client::Misdeed::OtherHistory.to_string(),
-        );
+        let parted = self.diverged_ms.is_some();
+        let differs = symbolon_client::Misdeed::OtherHistory.to_string();
         let found = check::despite_a_liar(events, LIAR).into_iter();
         self.violations
             .extend(found.filter(|one| !(parted && one.detail.ends_with(&differs))));

@@ -258,7 +258,8 @@ impl Net {
 
     /// Whether messages get from a client to a node and back.
     pub(crate) fn connects(&self, client: u16, node: u16) -> bool {
-        let (here, there) = (Party::Client(client), Party::Node(node));
+        let here = Party::Client(client);
+        let there = Party::Node(node);
         let state = self.0.state.lock();
         state.online.contains_key(&node) && !state.cut(here, there) && !state.cut(there, here)
     }
@@ -369,9 +370,11 @@ impl Net {
                     }
                     return;
                 };
-                let (serve, tasks) = (Arc::clone(&online.node), online.tasks.clone());
+                let serve = Arc::clone(&online.node);
+                let tasks = online.tasks.clone();
                 drop(state);
-                let (net, serving) = (self.clone(), serve.serve(from, asked));
+                let net = self.clone();
+                let serving = serve.serve(from, asked);
                 tasks.spawn(async move {
                     let served = serving.await;
                     net.send_back(node, from, served, sender);

@@ -13,7 +13,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Watches one boot until it ends.
 pub(crate) async fn standing(member: Arc<Member>, site: Arc<Site>) {
     let (node, recorder) = (member.node, &site.recorder);
-    let (mut standing, mut marks) = (member.standing.subscribe(), member.consensus.marks());
+    let mut standing = member.standing.subscribe();
+    let mut marks = member.consensus.marks();
     let mut frozen = false;
     let mut outvoted: BTreeSet<u32> = BTreeSet::new();
     let mut excluded: BTreeSet<u32> = BTreeSet::new();

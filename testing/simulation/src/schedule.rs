@@ -309,7 +309,8 @@ async fn read_on(probe: Probe, key: Key, mut dice: Dice) {
                 ..v1::ReadRequest::default()
             };
             let request = v1::Request::from(request::Kind::Read(request));
-            let (probe, bytes) = (probe.clone(), Bytes::from(request.encode_to_vec()));
+            let probe = probe.clone();
+            let bytes = Bytes::from(request.encode_to_vec());
             asked.spawn(async move {
                 // The answer does not matter: the history has what leaves the node.
                 let _ = probe.ask(node, bytes, REQUEST_WITHIN).await;

@@ -51,7 +51,8 @@ impl Succession {
 
 /// Draws nodes and operators who were replaced, one at a time, by those of `today`.
 pub(crate) fn before(today: &mut Fixture) -> Result<Succession, BadStep> {
-    let (gone_first, gone_last) = (today.stranger(), today.stranger());
+    let gone_first = today.stranger();
+    let gone_last = today.stranger();
     let n = u32::try_from(today.nodes.len()).unwrap_or_default();
     let other_nodes = [n + 2, n + 1, n + 3].map(|index| (index, SigningKey::generate(&mut today.rng)));
     let [one, two] = today.operators.as_slice() else {

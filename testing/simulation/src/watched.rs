@@ -76,7 +76,10 @@ impl Watched {
 
 impl StateMachine for Watched {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
-        let (index, chain, kind, payload) = (entry.index, entry.chain, entry.kind, entry.payload);
+        let index = entry.index;
+        let chain = entry.chain;
+        let kind = entry.kind;
+        let payload = entry.payload;
         let outcome = self.machine.apply(records, entry)?;
         self.site.recorder.note(EventKind::Applied {
             node: self.node,

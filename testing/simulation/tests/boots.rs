@@ -16,7 +16,8 @@ fn boot(world: &mut World, counter: u64) -> BootKeys {
 
 #[test]
 fn only_the_last_boots_of_one_counter_are_kept() {
-    let (mut world, boots) = (World::new(1, 3, 1), Boots::default());
+    let mut world = World::new(1, 3, 1);
+    let boots = Boots::default();
     let shown: Vec<BootKeys> = (0..10).map(|_| boot(&mut world, 7)).collect();
     for statement in &shown {
         assert!(boots.keep(&world.roster, &Portable, statement).is_some());
@@ -31,7 +32,8 @@ fn only_the_last_boots_of_one_counter_are_kept() {
 
 #[test]
 fn a_displaced_boot_is_checked_again_when_shown() {
-    let (mut world, boots) = (World::new(1, 3, 1), Boots::default());
+    let mut world = World::new(1, 3, 1);
+    let boots = Boots::default();
     let first = boot(&mut world, 7);
     for counter in 8..100 {
         let made_up = boot(&mut world, counter);

@@ -13,7 +13,9 @@ fn seeds() -> u64 {
 #[test]
 fn no_seed_breaks_an_invariant() {
     let settings = Settings::default();
-    let (started, failures, seeds) = (Instant::now(), Mutex::new(Vec::new()), seeds());
+    let started = Instant::now();
+    let failures = Mutex::new(Vec::new());
+    let seeds = seeds();
     let total = Mutex::new(Tally::default());
     campaign::play(0..seeds, &settings, |seed, report| {
         let report = report.unwrap();
@@ -52,7 +54,8 @@ fn no_seed_breaks_an_invariant() {
 fn one_seed_gives_one_trace_and_another_seed_another() {
     let settings = Settings::default();
     for seed in [3, 17, 71] {
-        let (first, again) = (run(seed, &settings).unwrap(), run(seed, &settings).unwrap());
+        let first = run(seed, &settings).unwrap();
+        let again = run(seed, &settings).unwrap();
         let differ = first.events.iter().zip(&again.events).position(|(a, b)| a != b);
         if let Some(place) = differ {
             panic!(

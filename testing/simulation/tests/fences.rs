@@ -31,7 +31,8 @@ fn boots(world: &mut World) -> [BootKeys; 2] {
 
 #[tokio::test]
 async fn a_raised_fence_survives_a_power_cut() {
-    let (disk, mut world) = (MemoryDisk::new(), World::new(1, 3, 1));
+    let disk = MemoryDisk::new();
+    let mut world = World::new(1, 3, 1);
     let [older, newer] = boots(&mut world);
     let (store, fences) = open(&disk, &world);
     assert_eq!(fences.raise(NODE, &newer).await.unwrap(), None);
@@ -48,7 +49,8 @@ async fn a_raised_fence_survives_a_power_cut() {
 
 #[tokio::test(start_paused = true)]
 async fn a_fence_waits_for_current_frames_then_blocks_the_older_boot() {
-    let (disk, mut world) = (MemoryDisk::new(), World::new(1, 3, 1));
+    let disk = MemoryDisk::new();
+    let mut world = World::new(1, 3, 1);
     let [older, newer] = boots(&mut world);
     let (_store, fences) = open(&disk, &world);
     let of_older = BootId::of(&older);

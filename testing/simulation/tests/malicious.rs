@@ -311,10 +311,12 @@ fn after_false_acknowledgements_two_diverging_nodes_never_both_go_on() {
 
 #[test]
 fn forged_boots_are_bounded_and_displace_no_other_nodes_boots() {
-    let (mut world, boots) = (World::new(1, 3, 1), Boots::default());
+    let mut world = World::new(1, 3, 1);
+    let boots = Boots::default();
     let others = world.boot_statement(0);
     assert!(boots.keep(&world.roster, &Portable, &others).is_some());
-    let (first, last) = (world.signer(2).boot_counter + 1, world.signer(2).boot_counter + 100);
+    let first = world.signer(2).boot_counter + 1;
+    let last = world.signer(2).boot_counter + 100;
     for _ in first..=last {
         world.boot(2);
         let made_up = world.boot_statement(2);

@@ -266,7 +266,8 @@ mod tests {
     #[test]
     fn excepted_folders_are_not_searched() {
         let folder = tempfile::tempdir().unwrap();
-        let (inside, pins) = (folder.path().join("a/b/c"), folder.path().join("pins"));
+        let inside = folder.path().join("a/b/c");
+        let pins = folder.path().join("pins");
         fs::create_dir_all(&inside).unwrap();
         fs::create_dir_all(&pins).unwrap();
         fs::write(inside.join("log"), [b"x".as_slice(), SECRET].concat()).unwrap();

@@ -110,7 +110,8 @@ fn slice_from(text: &str, from: usize, bytes: usize) -> &str {
 /// Returns whether a text mixes digits, lower-case letters and capitals more than names do.
 fn is_random(text: &str) -> bool {
     let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
-    let (lowercase, capitals) = (count(u8::is_ascii_lowercase), count(u8::is_ascii_uppercase));
+    let lowercase = count(u8::is_ascii_lowercase);
+    let capitals = count(u8::is_ascii_uppercase);
     let transitions = text.as_bytes().array_windows().filter(|[previous, next]| {
         previous.is_ascii_alphanumeric()
             && next.is_ascii_alphanumeric()

@@ -87,7 +87,8 @@ pub fn is_named(name: &str, value: &str) -> bool {
 /// Returns the names in a URL, a shell line or JSON, each with the byte range of its value.
 pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
     word.char_indices().filter_map(move |(at, mark)| {
-        let (before, after) = (word.get(..at)?, word.get(at + 1..)?);
+        let before = word.get(..at)?;
+        let after = word.get(at + 1..)?;
         let (before, after, ends): (_, _, &[char]) = match mark {
             '=' => match after.chars().next()? {
                 quote @ ('"' | '\'') => (before, after.get(1..)?, if quote == '"' { &['"'] } else { &['\''] }),

@@ -59,7 +59,8 @@ pub(super) fn by_name(text: &str, place: Place) -> Vec<KeyMatch> {
             let mut end = 0;
             let names = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != '-');
             let match_setting = |name: &str| {
-                let (at, is_password) = (start(name), classify_name(name)?);
+                let at = start(name);
+                let is_password = classify_name(name)?;
                 let value = value(
                     text.get(..at).filter(|_| at >= end)?,
                     name,

@@ -185,7 +185,8 @@ fn base64_inside(value: &[u8], before: usize) -> Vec<Zeroizing<Vec<u8>>> {
     let mut text = Zeroizing::new(vec![0; before]);
     text.extend_from_slice(value);
     let encoded = Zeroizing::new(STANDARD_NO_PAD.encode(text.as_slice()).into_bytes());
-    let (first, certain) = ((before * 8).div_ceil(6), text.len() * 8 / 6);
+    let first = (before * 8).div_ceil(6);
+    let certain = text.len() * 8 / 6;
     let variants = [encoded.get(first..), encoded.get(first..certain)];
     variants
         .into_iter()

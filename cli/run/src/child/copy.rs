@@ -34,7 +34,8 @@ pub(super) fn copy(
     let mut from = File::from(from);
     let mut stream = masked.stream(Mask::Short);
     let mut is_text = (!is_data).then_some(true);
-    let (mut chunk, mut output) = (vec![0; PIPE_BYTES], Vec::new());
+    let mut chunk = vec![0; PIPE_BYTES];
+    let mut output = Vec::new();
     let (mut timeout, mut is_still_open) = (None, false);
     loop {
         output.clear();

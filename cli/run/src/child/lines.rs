@@ -191,7 +191,8 @@ mod tests {
     fn a_refused_line_is_answered_and_the_others_pass() {
         let long = vec![b'x'; MESSAGE_BYTES_MAX + 9];
         let input = [b"one\nno\n".as_slice(), &long, b"\ntwo\nlast"].concat();
-        let (mut forwarded, mut replies) = (Vec::new(), Vec::new());
+        let mut forwarded = Vec::new();
+        let mut replies = Vec::new();
         forward_lines(&mut input.as_slice(), &mut forwarded, &RejectingFilter, &mut replies).unwrap();
         assert_eq!(forwarded, b"one\ntwo\nlast");
         assert_eq!(replies, b"refused\ntoo long\n");

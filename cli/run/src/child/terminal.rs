@@ -90,7 +90,8 @@ impl Terminal {
 
     /// Forwards typed input on its own thread, until the command ends.
     pub(super) fn forward_input(&self, ended: PipeReader) -> io::Result<()> {
-        let (mut ours, mut command) = (self.ours.try_clone()?, File::from(self.master.try_clone()?));
+        let mut ours = self.ours.try_clone()?;
+        let mut command = File::from(self.master.try_clone()?);
         std::thread::spawn(move || {
             let mut keys = [0; 1024];
             // If our terminal fails, it is gone; the command notices that itself.

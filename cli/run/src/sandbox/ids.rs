@@ -27,7 +27,8 @@ pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
     }
     // Root needs all ids, because packages have files of many users. Only a process outside may map more than one id.
     let map = |name: &str| fs::read_to_string(name).map(|map| identity_map(&map));
-    let (users, groups) = (map("/proc/self/uid_map")?, map("/proc/self/gid_map")?);
+    let users = map("/proc/self/uid_map")?;
+    let groups = map("/proc/self/gid_map")?;
     let mut helper = Command::new(SELF_EXE);
     helper.args([MAP_SUBCOMMAND, &std::process::id().to_string(), &users, &groups]);
     let mut helper = helper.stdin(Stdio::piped()).spawn()?;

@@ -191,7 +191,8 @@ fn mounts() -> io::Result<Vec<(PathBuf, MsFlags)>> {
 
 fn parse_mount(line: &str) -> Option<(PathBuf, MsFlags)> {
     let mut columns = line.split(' ').skip(4);
-    let (path, options) = (columns.next()?, columns.next()?);
+    let path = columns.next()?;
+    let options = columns.next()?;
     let flags = options
         .split(',')
         .filter_map(|option| MOUNT_OPTIONS.iter().find(|(name, _)| *name == option));

@@ -309,7 +309,8 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
         conditions.push(format!("principal in Group::{}", in_group(other)?));
     }
     let mut add_condition = |claim: &str, operator: &str, value: &str| -> Result<(), Error> {
-        let (claim, value) = (cedar_string(claim)?, cedar_string(value)?);
+        let claim = cedar_string(claim)?;
+        let value = cedar_string(value)?;
         conditions.push(format!(
             "principal.hasTag({claim}) && principal.getTag({claim}) {operator} {value}"
         ));
@@ -334,11 +335,9 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
         let (claim, value) = claim
             .split_once('=')
             .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
-        let (member, claim, value) = (
-            cedar_string(&format!("{claim}[{value}]"))?,
-            cedar_string(claim)?,
-            cedar_string(value)?,
-        );
+        let member = cedar_string(&format!("{claim}[{value}]"))?;
+        let claim = cedar_string(claim)?;
+        let value = cedar_string(value)?;
         conditions.push(format!(
             "(principal.hasTag({claim}) && principal.getTag({claim}) == {value} || principal.hasTag({member}))"
         ));
@@ -372,7 +371,11 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
             number => format!("{id}-{}", number + 1),
         };
         let mut permit = |id: &str, scope: &str, actions: &[&str], conditions: &[&[String]]| {
-            let actions = Vec::from_iter(actions.iter().map(|action| format!("Action::\"{action}\""))).join(", ");
+            let actions = actions
+                .iter()
+                .map(|action| format!("Action::\"{action}\""))
+                .collect::<Vec<_>>()
+                .join(", ");
             let conditions = conditions.concat().join(" &&\n  ");
             text.push_str(&format!("@id(\"{id}\")\npermit(\n  {scope},\n  action in [{actions}],\n  {resource}\n) when {{\n  {conditions}\n}};\n"));
         };

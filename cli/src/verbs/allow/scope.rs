@@ -31,7 +31,8 @@ impl Scope {
         previous: &str,
     ) -> Result<Self, Error> {
         let path = secret_path(typed.trim_end_matches('/'))?;
-        let (secret, folder) = (Self::Secret(path.clone()), Self::Folder(path.clone()));
+        let secret = Self::Secret(path.clone());
+        let folder = Self::Folder(path.clone());
         if typed.ends_with('/') {
             return Ok(folder);
         }

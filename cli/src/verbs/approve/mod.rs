@@ -75,10 +75,8 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
         .iter()
         .flat_map(|action| args.paths.iter().map(move |path| (action, path)))
     {
-        let (folder, path) = (
-            path.ends_with('/'),
-            secret_path(path.trim_end_matches('/'))?.to_string(),
-        );
+        let folder = path.ends_with('/');
+        let path = secret_path(path.trim_end_matches('/'))?.to_string();
         permissions.push(v1::Approved {
             action: action.clone(),
             path,
@@ -188,11 +186,9 @@ async fn decide(
             Ok(_) => break,
         }
     }
-    let (name, permissions, until) = (
-        &holder.name,
-        v1::Approved::in_words(&decision.what),
-        brief(decision.until_ms, client.now_ms()),
-    );
+    let name = &holder.name;
+    let permissions = v1::Approved::in_words(&decision.what);
+    let until = brief(decision.until_ms, client.now_ms());
     if args.withdraw {
         let remaining = self::holder(client, name).await?.approvals;
         let stays = |approval: &v1::Approval, permission: &v1::Approved| {
@@ -200,13 +196,17 @@ async fn decide(
                 .iter()
                 .any(|now| now.approver == approval.approver && now.what.contains(permission))
         };
-        let withdrawn = Vec::from_iter(holder.approvals.iter().flat_map(|approval| {
-            approval
-                .what
-                .iter()
-                .filter(move |permission| !stays(approval, permission))
-                .cloned()
-        }));
+        let withdrawn: Vec<_> = holder
+            .approvals
+            .iter()
+            .flat_map(|approval| {
+                approval
+                    .what
+                    .iter()
+                    .filter(move |permission| !stays(approval, permission))
+                    .cloned()
+            })
+            .collect();
         let summary = match withdrawn.is_empty() {
             true => "there was nothing of yours to withdraw".to_owned(),
             false => format!("withdrawn: {}", v1::Approved::in_words(&withdrawn)),
@@ -261,7 +261,11 @@ async fn holder(client: &Client, name: &str) -> Result<v1::Holder, Error> {
     match <[_; 1]>::try_from(while_waiting("asking who that is", client.holders(name)).await?) {
         Ok([holder]) if !name.is_empty() => Ok(holder),
         Err(several) if several.len() > 1 => {
-            let names = Vec::from_iter(several.into_iter().map(|holder| holder.name)).join(" or ");
+            let names = several
+                .into_iter()
+                .map(|holder| holder.name)
+                .collect::<Vec<_>>()
+                .join(" or ");
             Err(usage(format!("{shown} may be {names}")).next("write the whole name"))
         }
         _ => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}"))

@@ -32,7 +32,10 @@ async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attemp
             .or_default()
             .push(attempt);
     }
-    let mut requests = Vec::from_iter(requests.into_iter().map(|((name, _), attempts)| (name, attempts)));
+    let mut requests: Vec<_> = requests
+        .into_iter()
+        .map(|((name, _), attempts)| (name, attempts))
+        .collect();
     requests.sort_by_key(|(_, attempts)| since_ms(attempts));
     Ok(requests)
 }
@@ -54,11 +57,13 @@ pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>
         .await?
         .into_iter()
         .filter(|(name, attempts)| who.len() >= 4 && name.starts_with(who) || attempts.iter().any(is_by_principal));
-    let mut attempts = Vec::from_iter(matching.flat_map(|(_, attempts)| attempts));
-    let (holders, who) = (
-        BTreeSet::from_iter(attempts.iter().map(|attempt| &attempt.holder_name)).len(),
-        printable(who),
-    );
+    let mut attempts: Vec<_> = matching.flat_map(|(_, attempts)| attempts).collect();
+    let holders = attempts
+        .iter()
+        .map(|attempt| &attempt.holder_name)
+        .collect::<BTreeSet<_>>()
+        .len();
+    let who = printable(who);
     attempts.truncate(APPROVED_MAX);
     match holders {
         1 => Ok(attempts),
@@ -88,7 +93,12 @@ pub(super) fn describe_request(holder: &v1::Holder, attempts: &[v1::Attempt], no
             attempt.action, attempt.path, attempt.source, attempt.purpose
         )
     });
-    Vec::from_iter([heading].into_iter().chain(lines).map(|line| printable(&line))).join("\n")
+    [heading]
+        .into_iter()
+        .chain(lines)
+        .map(|line| printable(&line))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &Settings) -> Record {
@@ -99,7 +109,7 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
         .unwrap_or_default();
     let record = Record::new().with("request", name);
     if !settings.output.for_people() {
-        let paths = Vec::from_iter(attempts.iter().map(|attempt| attempt.path.as_str()));
+        let paths: Vec<_> = attempts.iter().map(|attempt| attempt.path.as_str()).collect();
         let record = record
             .with("who", latest.holder_name)
             .with("owner", latest.owner)
@@ -131,12 +141,11 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
 
 /// Prints the pending requests.
 pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Error> {
-    let records = Vec::from_iter(
-        pending_requests(client)
-            .await?
-            .iter()
-            .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings)),
-    );
+    let records: Vec<_> = pending_requests(client)
+        .await?
+        .iter()
+        .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings))
+        .collect();
     settings.output.list(&records, "nobody waits for your approval")?;
     if let Some(last) = records.last().filter(|_| settings.output.for_people()) {
         say(&format!(
@@ -150,14 +159,14 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
 /// Prints requests as they arrive, until the user interrupts it.
 pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), Error> {
     let ([min_interval, max_interval], mut news) = (POLL_INTERVAL_RANGE, client.news().await);
-    let (mut requests, mut previous_sizes) = (pending_requests(client).await?, BTreeMap::new());
+    let mut requests = pending_requests(client).await?;
+    let mut previous_sizes = BTreeMap::new();
     say("showing requests as they arrive; press Ctrl-C to stop");
     loop {
-        let sizes = BTreeMap::from_iter(
-            requests
-                .iter()
-                .map(|(name, attempts)| (name.clone(), attempts.len().min(APPROVED_MAX))),
-        );
+        let sizes: BTreeMap<_, _> = requests
+            .iter()
+            .map(|(name, attempts)| (name.clone(), attempts.len().min(APPROVED_MAX)))
+            .collect();
         for (name, attempts) in requests
             .iter()
             .filter(|(name, _)| previous_sizes.get(name) < sizes.get(name))

@@ -162,7 +162,8 @@ async fn make(make: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<
     show_holders(&keys, settings)?;
     let missing: Vec<&str> = keys.missing().map(|holder| holder.name.as_str()).collect();
     if !missing.is_empty() {
-        let (file, others) = (make.file.display(), missing.join(", "));
+        let file = make.file.display();
+        let others = missing.join(", ");
         say(&format!(
             "next: send {file} to these, one after the other: {others}\n      each runs {next}"
         ));

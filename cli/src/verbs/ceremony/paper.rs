@@ -183,10 +183,8 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
 fn is_typo_of(known: &str, word: &str) -> bool {
     let (known, word) = (known.as_bytes(), word.as_bytes());
     let same = known.iter().zip(word).take_while(|(a, b)| a == b).count();
-    let (known, word) = (
-        known.get(same..).unwrap_or_default(),
-        word.get(same..).unwrap_or_default(),
-    );
+    let known = known.get(same..).unwrap_or_default();
+    let word = word.get(same..).unwrap_or_default();
     let after = |text: &[u8], count: usize| text.get(count..).unwrap_or_default().to_vec();
     after(known, 1) == after(word, 1)
         || after(known, 1) == word

@@ -66,10 +66,8 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
         ))
         .next(next));
     }
-    let (cluster, file) = (
-        invitation.endpoint().clone(),
-        join::default_identity_file(&invitation, settings),
-    );
+    let cluster = invitation.endpoint().clone();
+    let file = join::default_identity_file(&invitation, settings);
     Ok(
         match Identity::load(&file).is_ok_and(|own| own.principal() == invitation.principal()) {
             true => (cluster, GatewayIdentity::Joined(file)),
@@ -109,7 +107,8 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
     let socket = args.place.socket(&cluster)?;
     let place = args.place.advertised_address(socket, &cluster)?;
     let systemd = Systemd::new(args.user)?;
-    let (unit, is_running) = (systemd.path(UNIT), systemd.runs());
+    let unit = systemd.path(UNIT);
+    let is_running = systemd.runs();
     // Otherwise the gateway itself may listen there.
     if !unit.exists() {
         listen(socket).await?;

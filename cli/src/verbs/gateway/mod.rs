@@ -116,7 +116,8 @@ pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8
     if let Some(Verb::Install(args)) = &gateway.verb {
         return install::install(args, settings).await;
     }
-    let (cluster, client) = (endpoint(settings)?, connect_for_long(settings).await?);
+    let cluster = endpoint(settings)?;
+    let client = connect_for_long(settings).await?;
     let listener = listen(gateway.place.socket(&cluster)?).await?;
     let socket = listener.local_addr().map_err(|error| local(error.to_string()))?;
     let place = gateway.place.advertised_address(socket, &cluster)?;

@@ -171,7 +171,8 @@ impl Plan<'_> {
                 .await?;
         }
         if let Some(invited) = invited {
-            let (saving, needed) = (saving.beside("invitation"), operators.identity_signatures);
+            let saving = saving.beside("invitation");
+            let needed = operators.identity_signatures;
             let (signing, when) = match saving.is_saved() {
                 true => (saving.within(needed)?, "once the commands are submitted"),
                 false => (Duration::ZERO, "within an hour"),

@@ -163,7 +163,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         if let Some(lent) = &lent {
             let left = server.leave_unused(&record.user, lent).await?;
             if !left.is_empty() {
-                let (manager, left) = (&record.user, printable(&left.join(", ")));
+                let manager = &record.user;
+                let left = printable(&left.join(", "));
                 say(&format!(
                     "{manager} is no longer a member of accounts that it does not need: {left}"
                 ));

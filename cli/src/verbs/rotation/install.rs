@@ -32,14 +32,12 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
         systemd.write(unit, &text)?;
         say(&format!("wrote {}", systemd.path(unit).display()));
     }
-    let (systemctl, linger) = (
-        systemd.command(),
-        if systemd.is_user_instance {
-            " && loginctl enable-linger"
-        } else {
-            ""
-        },
-    );
+    let systemctl = systemd.command();
+    let linger = if systemd.is_user_instance {
+        " && loginctl enable-linger"
+    } else {
+        ""
+    };
     say(&format!(
         "  next     {systemctl} daemon-reload && {systemctl} enable --now {TIMER}{linger}"
     ));

@@ -51,7 +51,8 @@ pub(super) fn unwrap<E>(
     mut decrypt: impl FnMut(Block) -> Result<Block, E>,
 ) -> Result<Option<Secret<SECRET_BYTES>>, E> {
     let mut halves = Zeroizing::new([0_u64; HALF_BLOCKS]);
-    let (mut check, mut step) = (0, (ROUNDS * HALF_BLOCKS) as u64);
+    let mut check = 0;
+    let mut step = (ROUNDS * HALF_BLOCKS) as u64;
     let chunks = wrapped.as_chunks::<8>().0;
     for (half, bytes) in [&mut check].into_iter().chain(halves.iter_mut()).zip(chunks) {
         *half = u64::from_be_bytes(*bytes);
@@ -94,10 +95,8 @@ mod tests {
 
     #[test]
     fn block_wrapping_gives_the_same_bytes_as_key_wrap() {
-        let (key, secret) = (
-            [7; 32],
-            Secret::fill(|bytes: &mut [u8; SECRET_BYTES]| *bytes = std::array::from_fn(|at| at as u8)),
-        );
+        let key = [7; 32];
+        let secret = Secret::fill(|bytes: &mut [u8; SECRET_BYTES]| *bytes = std::array::from_fn(|at| at as u8));
         let aes = Aes256::new(&key.into());
         let wrapped = wrap(&secret, |plain| {
             let mut bytes = block(plain).into();

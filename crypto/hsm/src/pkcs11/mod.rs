@@ -196,10 +196,8 @@ impl RootOfTrust for Pkcs11Root {
         self.supported_wrapping()?;
         self.generate(label, Purpose::Identity, |session| {
             keys::generate_with_fallback(|detail| {
-                let (public, private) = (
-                    keys::public_template(label, detail),
-                    keys::identity_template(label, detail),
-                );
+                let public = keys::public_template(label, detail);
+                let private = keys::identity_template(label, detail);
                 session.generate_key_pair(&Mechanism::EccKeyPairGen, &public, &private)
             })
             .map(drop)
@@ -330,10 +328,8 @@ fn choose_wrapping(mechanisms: &[MechanismType]) -> Result<Purpose, RootError> {
         (MechanismType::ECDSA, "CKM_ECDSA"),
         (MechanismType::AES_KEY_GEN, "CKM_AES_KEY_GEN"),
     ];
-    let (wraps, encrypts) = (
-        mechanisms.contains(&MechanismType::AES_KEY_WRAP),
-        mechanisms.contains(&MechanismType::AES_ECB),
-    );
+    let wraps = mechanisms.contains(&MechanismType::AES_KEY_WRAP);
+    let encrypts = mechanisms.contains(&MechanismType::AES_ECB);
     let absent = needed
         .into_iter()
         .filter(|(mechanism, _)| !mechanisms.contains(mechanism));

@@ -288,7 +288,8 @@ impl Mysql {
 
     /// Gives the twin the same hosts as the owner.
     pub(super) async fn copy_hosts(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let (owner_hosts, twin_hosts) = (self.hosts(owner).await?, self.hosts(twin).await?);
+        let owner_hosts = self.hosts(owner).await?;
+        let twin_hosts = self.hosts(twin).await?;
         let Some((known, _)) = twin_hosts.first() else {
             let message = format!("{} lacks the account {twin}", self.address);
             return Err(AccountError::new(
@@ -333,7 +334,8 @@ impl Mysql {
         let mut missing = Vec::new();
         for (host, _) in self.hosts(owner).await? {
             let account = named(twin, &host);
-            let (mut current, wanted) = (self.grants(twin, &host).await?, self.grants(owner, &host).await?);
+            let mut current = self.grants(twin, &host).await?;
+            let wanted = self.grants(owner, &host).await?;
             current.retain(|grant| !is_mark(grant));
             let (to_revoke, to_grant) = difference(&current, &wanted);
             for grant in to_revoke {
@@ -395,7 +397,8 @@ impl Mysql {
 
     /// Gives `twin` the default roles of `owner`.
     pub(super) async fn copy_default_roles(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let (of_owner, of_twin) = (self.roles(owner).await?, self.roles(twin).await?);
+        let of_owner = self.roles(owner).await?;
+        let of_twin = self.roles(twin).await?;
         for (host, roles) in of_owner.iter().filter(|roles| !of_twin.contains(roles)) {
             let account = named(twin, host);
             self.run(&match self.is_mariadb {

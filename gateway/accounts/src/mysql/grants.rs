@@ -81,7 +81,8 @@ pub(super) fn difference(had: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Gr
             .filter(|grant| grant.object == like.object && grant.is_taken == like.is_taken);
         same.flat_map(|grant| grant.rights.clone()).collect()
     };
-    let (mut to_revoke, mut to_grant) = (Vec::new(), Vec::new());
+    let mut to_revoke = Vec::new();
+    let mut to_grant = Vec::new();
     for had in had {
         let kept = privileges_on(wanted, had);
         let rights: BTreeSet<String> = had.rights.difference(&kept).cloned().collect();
@@ -90,7 +91,8 @@ pub(super) fn difference(had: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Gr
         }
     }
     for wanted in wanted {
-        let (has, loses) = (privileges_on(had, wanted), privileges_on(&to_revoke, wanted));
+        let has = privileges_on(had, wanted);
+        let loses = privileges_on(&to_revoke, wanted);
         if loses.contains(ALL) || !wanted.rights.is_subset(&has) {
             to_grant.push(wanted.clone());
         }
@@ -154,7 +156,8 @@ mod tests {
             taken.iter().map(|grant| grant.from("x")).collect::<Vec<_>>(),
             ["GRANT SELECT ON `mysql`.* TO x"]
         );
-        let (all, some) = ([Grant::on(ALL, "`shop`.*")], [Grant::on("SELECT", "`shop`.*")]);
+        let all = [Grant::on(ALL, "`shop`.*")];
+        let some = [Grant::on("SELECT", "`shop`.*")];
         assert_eq!(difference(&all, &some), (all.to_vec(), some.to_vec()));
         assert_eq!(difference(&some, &all), (vec![], all.to_vec()));
     }

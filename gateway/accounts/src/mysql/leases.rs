@@ -95,7 +95,8 @@ impl Leases for Mysql {
         let query = format!(
             "SELECT 'clock', UNIX_TIMESTAMP(); {accounts}; SELECT 'session', User FROM information_schema.processlist WHERE {condition}"
         );
-        let (mut now_s, mut by_name) = (0, BTreeMap::<String, Account>::new());
+        let mut now_s = 0;
+        let mut by_name = BTreeMap::<String, Account>::new();
         let prefix = prefix(&self.user);
         for row in self.rows(&query).await? {
             let (user, text) = (cell(&row, 1), cell(&row, 2));
@@ -130,7 +131,8 @@ impl Leases for Mysql {
     }
 
     async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
-        let (user, holder) = (new.id.account(&self.user), new.holder.word());
+        let user = new.id.account(&self.user);
+        let holder = new.holder.word();
         let hosts = self.hosts(new.like).await?;
         let (first, _) = hosts.first().ok_or_else(|| no_account(&self.address, new.like))?;
         let user_clauses = hosts.iter().map(|(host, plugin)| {
@@ -257,7 +259,8 @@ impl Mysql {
     async fn grants_with_roles(&mut self, account: &str) -> Result<Vec<Grant>, AccountError> {
         let hosts = self.hosts(account).await?;
         let mut pending: Vec<String> = hosts.iter().map(|(host, _)| named(account, host)).collect();
-        let (mut visited, mut grants) = (BTreeSet::new(), Vec::new());
+        let mut visited = BTreeSet::new();
+        let mut grants = Vec::new();
         while let Some(grantee) = pending.pop() {
             for (grant, _) in self.show_grants(&grantee).await? {
                 if grant.object.is_none() {

@@ -115,9 +115,11 @@ impl Setup for Postgres {
             }
         }
         let password = Password::random();
-        let (account, quoted_owner) = (escape_identifier(twin), escape_identifier(owner));
+        let account = escape_identifier(twin);
+        let quoted_owner = escape_identifier(owner);
         // Sent together, they are one transaction.
-        let (role, mark) = (escape_literal(owner), escape_literal(&mark));
+        let role = escape_literal(owner);
+        let mark = escape_literal(&mark);
         let statements = |hash: &str| {
             format!(
                 "CREATE ROLE {account} LOGIN PASSWORD {hash} IN ROLE {quoted_owner}; GRANT {account} TO CURRENT_USER; \
@@ -139,7 +141,8 @@ impl Postgres {
         like: &str,
     ) -> Result<(), AccountError> {
         let exists = self.comment(name).await?.is_some();
-        let (verb, role) = (if exists { "ALTER" } else { "CREATE" }, escape_identifier(name));
+        let verb = if exists { "ALTER" } else { "CREATE" };
+        let role = escape_identifier(name);
         self.with_password((name, password), like, |hash| {
             format!("{verb} ROLE {role} LOGIN {attributes} PASSWORD {hash}")
         })
@@ -181,7 +184,8 @@ impl Postgres {
         let row = self.within(self.client.query_opt(query, &[&owner, &twin])).await?;
         match row.filter(|row| row.get(1)) {
             Some(row) => {
-                let (twin, limit) = (escape_identifier(twin), row.get::<_, i32>(0));
+                let twin = escape_identifier(twin);
+                let limit = row.get::<_, i32>(0);
                 self.run(&format!("ALTER ROLE {twin} CONNECTION LIMIT {limit}")).await
             }
             None => Ok(()),
@@ -193,7 +197,8 @@ impl Postgres {
     /// different role.
     async fn desired_settings(&self, owner: &str, switches_role: bool) -> Result<Settings, AccountError> {
         let mut desired_settings = self.settings(owner).await?;
-        let (role, here) = ((None, "role".to_owned()), Some(self.address.name.clone()));
+        let role = (None, "role".to_owned());
+        let here = Some(self.address.name.clone());
         let acts_as = desired_settings.get(&role).map_or(owner, String::as_str).to_owned();
         if switches_role {
             desired_settings.insert(role, acts_as.clone());
@@ -221,17 +226,17 @@ impl Postgres {
         switches_role: bool,
     ) -> Result<String, AccountError> {
         let desired_settings = self.desired_settings(owner, switches_role).await?;
-        Ok(Vec::from_iter(
-            desired_settings
-                .iter()
-                .map(|(setting, value)| set_statement(account, setting, value)),
-        )
-        .join("; "))
+        Ok(desired_settings
+            .iter()
+            .map(|(setting, value)| set_statement(account, setting, value))
+            .collect::<Vec<_>>()
+            .join("; "))
     }
 
     /// Gives `twin` the settings of `owner`.
     pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        let (desired_settings, of_twin) = (self.desired_settings(owner, true).await?, self.settings(twin).await?);
+        let desired_settings = self.desired_settings(owner, true).await?;
+        let of_twin = self.settings(twin).await?;
         for setting in of_twin.keys().filter(|setting| !desired_settings.contains_key(setting)) {
             let (alter_role, name) = alter_role(twin, setting);
             self.run(&format!("{alter_role}RESET {name}")).await?;

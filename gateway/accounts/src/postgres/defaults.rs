@@ -39,7 +39,8 @@ impl Postgres {
         );
         let account = escape_identifier(account);
         let alter = format!("ALTER DEFAULT PRIVILEGES FOR ROLE {account}");
-        let (mut revokes, mut grants) = (BTreeSet::new(), String::new());
+        let mut revokes = BTreeSet::new();
+        let mut grants = String::new();
         for row in self.rows(&query).await? {
             let (objects, privilege): (&str, &str) = (row.get(0), row.get(3));
             let schema = match row.get::<_, Option<&str>>(1) {

@@ -109,11 +109,9 @@ impl Leases for Postgres {
         let switches_role = self.switches_role(new.like, new.options.set_role).await?;
         let settings = self.settings_like(new.like, &name, switches_role).await?;
         let default_privileges = self.default_privileges_like(new.like, &name).await?;
-        let (account, like, end) = (
-            escape_identifier(&name),
-            escape_identifier(new.like),
-            timestamp_literal(end_s),
-        );
+        let account = escape_identifier(&name);
+        let like = escape_identifier(new.like);
+        let end = timestamp_literal(end_s);
         let marks = escape_literal(&marks.json());
         // Sent together, the statements are one transaction. They grant nothing on tables, whose ACLs have a size
         // limit.
@@ -142,11 +140,9 @@ impl Leases for Postgres {
             shut: Some(at_s),
             ..account.marks.clone()
         };
-        let (name, marks, end) = (
-            escape_identifier(&account.name),
-            escape_literal(&marks.json()),
-            timestamp_literal(at_s),
-        );
+        let name = escape_identifier(&account.name);
+        let marks = escape_literal(&marks.json());
+        let end = timestamp_literal(at_s);
         // Without a password and past its expiry, the account is also rejected by poolers that query the server.
         self.run(&format!(
             "ALTER ROLE {name} NOLOGIN PASSWORD NULL VALID UNTIL {end}; COMMENT ON ROLE {name} IS {marks}"
@@ -214,7 +210,8 @@ impl Postgres {
     /// Reassigns everything that an account owns to another account, and revokes its privileges, in each database where
     /// it has any.
     async fn reassign_owned(&self, account: &str, new_owner: &str) -> Result<(), AccountError> {
-        let (name, new_owner) = (escape_identifier(account), escape_identifier(new_owner));
+        let name = escape_identifier(account);
+        let new_owner = escape_identifier(new_owner);
         // This is one transaction, so nothing is dropped that was not reassigned.
         let statements = format!("REASSIGN OWNED BY {name} TO {new_owner}; DROP OWNED BY {name}");
         let elsewhere = format!(

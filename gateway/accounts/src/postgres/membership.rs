@@ -87,7 +87,8 @@ impl Postgres {
             false => None,
         };
         let session = grantor.as_ref().unwrap_or(self);
-        let (role, manager) = (escape_identifier(account), escape_identifier(&self.user));
+        let role = escape_identifier(account);
+        let manager = escape_identifier(&self.user);
         let grant = format!("GRANT {role} TO {manager} WITH ADMIN OPTION");
         if !session.run_unless(&SqlState::INSUFFICIENT_PRIVILEGE, &grant).await? {
             return Ok(false);

@@ -195,7 +195,8 @@ impl Server for Postgres {
                          WHERE refclassid = 'pg_authid'::regclass AND deptype = 'o' AND datname <> current_database() \
                          AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1)";
         let elsewhere = self.within(self.client.query(elsewhere, &[&twin])).await?;
-        let (owner, twin) = (escape_identifier(owner), escape_identifier(twin));
+        let owner = escape_identifier(owner);
+        let twin = escape_identifier(twin);
         let reassign = format!("REASSIGN OWNED BY {twin} TO {owner}");
         for row in elsewhere {
             let address = Address {
@@ -233,7 +234,8 @@ impl Server for Postgres {
         let Some(row) = found else {
             return Ok(());
         };
-        let (account, until) = (escape_identifier(account), escape_literal(row.get(0)));
+        let account = escape_identifier(account);
+        let until = escape_literal(row.get(0));
         self.run(&format!("ALTER ROLE {account} VALID UNTIL {until}")).await
     }
 

@@ -131,7 +131,8 @@ impl Leases for Redis {
     async fn mirror(&mut self, id: Option<&Id>) -> Result<(), AccountError> {
         for mut replica in self.replicas().await? {
             // The replica is read first, so that a lease that is created in between is not mistaken for a removed one.
-            let (on_replica, on_primary) = (replica.lease_rules(id).await?, self.lease_rules(id).await?);
+            let on_replica = replica.lease_rules(id).await?;
+            let on_primary = self.lease_rules(id).await?;
             for name in on_replica.keys().filter(|name| !on_primary.contains_key(*name)) {
                 let _: () = replica.ask(cmd("ACL").arg("DELUSER").arg(name)).await?;
             }

@@ -155,7 +155,8 @@ impl Redis {
                     .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
             };
             if let (true, Some(host), Some(Ok(port))) = (is_replica, field("ip"), field("port").map(str::parse)) {
-                let (host, address) = (host.to_owned(), self.address.clone());
+                let host = host.to_owned();
+                let address = self.address.clone();
                 let replica = Address { host, port, ..address };
                 let opened = Self::log_in(&replica, &self.user, &self.password).await;
                 sessions.push(
@@ -213,7 +214,8 @@ impl Redis {
             field("master_host"),
             field("master_port").map(str::parse),
         ) {
-            let (host, address) = (host.to_owned(), self.address.clone());
+            let host = host.to_owned();
+            let address = self.address.clone();
             *self = Self::log_in(&Address { host, port, ..address }, &self.user, &self.password).await?;
         }
         Ok(())

@@ -19,7 +19,8 @@ pub(crate) struct Relay {
 impl Relay {
     pub(crate) async fn to(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, trap) = (listener.local_addr().unwrap().port(), Trap::default());
+        let port = listener.local_addr().unwrap().port();
+        let trap = Trap::default();
         let shared = Arc::clone(&trap);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {

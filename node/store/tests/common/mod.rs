@@ -83,7 +83,8 @@ impl StateMachine for Keys {
         match entry.kind {
             KIND_PUT => {
                 let at = entry.payload.iter().position(|b| *b == 0).unwrap();
-                let (key, value) = (&entry.payload[..at], &entry.payload[at + 1..]);
+                let key = &entry.payload[..at];
+                let value = &entry.payload[at + 1..];
                 let known = records.get(key)?.is_some();
                 records.put(key.to_vec(), Bytes::copy_from_slice(value));
                 records.name_put(NAME_KIND, PARENT, key, Bytes::copy_from_slice(key));

@@ -213,7 +213,9 @@ struct CrashSummary {
 /// Crashes before every change of a recorded run, and after the last.
 fn crash_everywhere(oracle: &Oracle, run: &Run, keeps: impl Fn(u64) -> Vec<Keep> + Sync) -> CrashSummary {
     let mut disk = run.before.clone();
-    let (mut reached, mut changes, mut crashes) = (Reached::default(), 0, Vec::new());
+    let mut reached = Reached::default();
+    let mut changes = 0;
+    let mut crashes = Vec::new();
     for event in &run.events {
         if event.is_change() {
             crashes.push((changes, disk.clone(), reached.clone()));
@@ -301,7 +303,9 @@ fn after_a_crash_at_any_index_everything_acknowledged_is_there_and_nothing_else(
 fn fail_everywhere(fault: impl Fn(u64) -> DiskFault) {
     let oracle = runtime().block_on(Oracle::new());
     let stride = number("SYMBOLON_CRASH_STRIDE", 7);
-    let (mut wrong, mut at, mut refused) = (Vec::new(), 0, 0);
+    let mut wrong = Vec::new();
+    let mut at = 0;
+    let mut refused = 0;
     loop {
         let root = folder();
         let run = run(root.path(), Some(fault(at)), "", false);
@@ -347,7 +351,9 @@ fn a_bit_flipped_in_any_read_is_refused_by_name_or_does_no_harm() {
     let truth = said(&read(None));
     assert!(truth.starts_with("shown"), "{truth}");
     let seeds = number("SYMBOLON_CRASH_SEEDS", 1);
-    let (mut at, mut refused, mut wrong) = (0, 0, Vec::new());
+    let mut at = 0;
+    let mut refused = 0;
+    let mut wrong = Vec::new();
     'all: loop {
         for seed in 0..seeds {
             let flipped = read(Some(DiskFault::Flips {

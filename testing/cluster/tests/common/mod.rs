@@ -108,7 +108,8 @@ impl Running {
     /// longer before they ask another one.
     pub async fn read_without(&mut self, node: u16, path: &str) -> Result<Opened, Error> {
         self.cluster.pause(node).unwrap();
-        let (reader, owned) = (self.reader.clone(), path.to_owned());
+        let reader = self.reader.clone();
+        let owned = path.to_owned();
         let mut reading = tokio::spawn(async move { reader.get(&owned, None, "").await });
         let read = tokio::time::timeout(Duration::from_secs(2), &mut reading).await;
         self.cluster.resume(node).unwrap();

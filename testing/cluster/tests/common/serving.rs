@@ -11,7 +11,8 @@ const READS: usize = 24;
 /// Writes a version of every secret: `value N`, followed by `behind`.
 pub async fn write(run: &Running, behind: &str) {
     for number in 0..SECRETS {
-        let (path, value) = (format!("prod/{number}"), format!("value {number}{behind}"));
+        let path = format!("prod/{number}");
+        let value = format!("value {number}{behind}");
         let put = run.writer.put(&path, value.as_bytes(), PutOptions::default()).await;
         put.unwrap_or_else(|error| panic!("{error}\n{}", run.logs()));
     }

@@ -19,19 +19,20 @@ pub struct Writers {
 
 impl Writers {
     pub fn start(client: &Client, tasks: usize) -> Self {
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicU64::new(0));
         let spawn = |task: usize| {
-            let (client, stop, written) = (shared(client), Arc::clone(&stop), Arc::clone(&written));
+            let client = shared(client);
+            let stop = Arc::clone(&stop);
+            let written = Arc::clone(&written);
             tokio::spawn(async move {
                 let mut acknowledged = BTreeMap::new();
                 for round in 0.. {
                     if stop.load(Ordering::Relaxed) {
                         break;
                     }
-                    let (path, value) = (
-                        format!("prod/load/{task}-{}", round % 5),
-                        format!("value {task} {round}"),
-                    );
+                    let path = format!("prod/load/{task}-{}", round % 5);
+                    let value = format!("value {task} {round}");
                     // A write with unknown outcome does not count as acknowledged; a later write supersedes it in any
                     // case.
                     if let Ok(put) = client.put(&path, value.as_bytes(), PutOptions::default()).await {

@@ -7,7 +7,8 @@ use std::collections::btree_map::Entry;
 use symbolon_crypto::Hash;
 
 pub(super) fn check(events: &[Event]) -> Vec<String> {
-    let (mut chains, mut roots) = (BTreeMap::new(), BTreeMap::new());
+    let mut chains = BTreeMap::new();
+    let mut roots = BTreeMap::new();
     let mut violations = Vec::new();
     for (_, what) in places(events) {
         match what {

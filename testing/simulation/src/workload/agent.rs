@@ -26,7 +26,8 @@ pub(crate) struct Agent {
 
 /// How many nodes of a cluster must have confirmed a write at this level.
 fn confirmations(roster: &Roster, level: Level) -> usize {
-    let (n, t) = (roster.nodes.len(), usize::from(roster.threshold));
+    let n = roster.nodes.len();
+    let t = usize::from(roster.threshold);
     match level {
         Level::Committed => 0,
         Level::Verified => (t + 1).min(n),

@@ -154,7 +154,9 @@ impl Operator {
         }
         let (answer, operated) = match self.client.submit_signed(command, Level::Committed).await {
             Ok(done) => {
-                let (index, chain, record) = (done.index, done.chain, None);
+                let index = done.index;
+                let chain = done.chain;
+                let record = None;
                 (Answer::Done { index, chain, record }, ChangeOutcome::Done)
             }
             Err(error) => match failed(&error) {
