@@ -9,11 +9,11 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod foreign_commands;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod genesis;
 mod github;
-mod habits;
 mod platforms;
 mod unknown_key;
 mod upgrade;

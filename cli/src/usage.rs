@@ -11,7 +11,7 @@ use symbolon_cli_common::output::printable;
 use symbolon_wire::codes::Exit;
 
 use crate::args::Arguments;
-use crate::habits;
+use crate::foreign_commands;
 
 /// Prints help and version as data; turns all other messages of the parser into errors of our format.
 pub(crate) fn from_clap(error: &clap::Error, words: &[OsString]) -> ExitCode {
@@ -41,7 +41,7 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
     );
     if error.kind() == ErrorKind::InvalidSubcommand && verbs.is_empty() {
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-        if let (Some((explanation, next)), Some(word)) = (habits::suggest_equivalent(&rest), rest.first()) {
+        if let (Some((explanation, next)), Some(word)) = (foreign_commands::suggest_equivalent(&rest), rest.first()) {
             return usage(format!("there is no verb '{}'", printable(word)))
                 .because(explanation)
                 .next(next);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use symbolon_proxy::trial::Trial;
+use symbolon_proxy::mock_api::Trial;
 
 use crate::on_a_cluster::{World, text};
 

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use serde_json::{Value, json};
-use symbolon_proxy::trial::Trial;
+use symbolon_proxy::mock_api::Trial;
 
 use crate::on_a_cluster::{World, text};
 

@@ -3,12 +3,12 @@
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
+use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
 use crate::limits::{FRESH_WITHIN, OTHERS_WITHIN, TIMES_APART_MS_MAX};
 use crate::node::{Failure, Node};
 use crate::random;
 use crate::round::{Agreement, Event, Round, agreement};
 use crate::submit::Submitted;
-use crate::verdict::{AttemptSummary, error_from_failures, refusal};
 use bytes::Bytes;
 use futures::future::join_all;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Asks several nodes concurrently, nearest first. Another node is asked when answers take unusually long, when a node
 //! fails, and when nothing at all is received from one.
 
+use crate::hedging::HedgeDelay;
 use crate::node::{ActivitySnapshot, Failure, Node};
-use crate::slow_answers::HedgeDelay;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;

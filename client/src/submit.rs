@@ -6,12 +6,12 @@
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
+use crate::failure_summary::{AttemptSummary, error_from_failures, is_about_request, refusal};
+use crate::hedging::HedgeDelay;
 use crate::limits::{COMMAND_LARGE_FROM, LARGE_WITHIN, RETRY_PAUSE, RETRY_PAUSE_MAX, TOLD_WITHIN};
 use crate::node::{Failure, Node};
 use crate::random;
 use crate::round::{Event, Round};
-use crate::slow_answers::HedgeDelay;
-use crate::verdict::{AttemptSummary, error_from_failures, is_about_request, refusal};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

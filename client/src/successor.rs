@@ -4,10 +4,10 @@ use crate::client::{Client, Inner};
 use crate::dial::DialError;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
+use crate::failure_summary::{AttemptSummary, error_from_failures};
 use crate::link;
 use crate::node::Failure;
 use crate::query::{ask, encode};
-use crate::verdict::{AttemptSummary, error_from_failures};
 use std::sync::Arc;
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sign::VerifyingKey;
@@ -152,7 +152,7 @@ impl Inner {
                     }
                 }
                 // If one node refuses the request itself, the others refuse it too.
-                Err(Failure::Refused { error, .. }) if crate::verdict::is_about_request(error.code) => {
+                Err(Failure::Refused { error, .. }) if crate::failure_summary::is_about_request(error.code) => {
                     return Err(error);
                 }
                 Err(failure) => failures.push((index, failure)),

@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 
 use crate::chain::{self, ChainValue};
 use crate::entry::{AppliedState, kind_and_bytes};
-use crate::known::RecordCache;
 use crate::limits::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX, CHUNK_BYTES_MAX, RECORDS_PER_TURN};
 use crate::log::FaultCell;
 use crate::machine::{Committed, Fatal, StateMachine};
 use crate::progress::Progress;
+use crate::record_cache::RecordCache;
 use crate::records::{NameKey, Overlay};
 use crate::snapshot::{SnapshotData, SnapshotMeta, Source, StateRoot, describe};
 use crate::storage::{Durability, Frozen, LogOp, Slot, Staging, Storage, StoreFault};

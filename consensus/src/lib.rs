@@ -14,14 +14,12 @@
 //! For the rationale, see `docs/contributing/design/consensus.md` and `docs/contributing/design/divergence.md`.
 #![forbid(unsafe_code)]
 
-mod allowance;
 mod apply;
 pub mod chain;
 mod entry;
 pub mod frame;
 mod gate;
 mod handle;
-mod known;
 pub mod limits;
 mod log;
 mod machine;
@@ -30,7 +28,9 @@ pub mod malice;
 mod network;
 mod pipeline;
 mod progress;
+mod rate_limit;
 mod receive;
+mod record_cache;
 mod records;
 mod runtime;
 mod settings;
@@ -43,15 +43,15 @@ pub mod testing;
 mod transport;
 mod types;
 
-pub use allowance::RateLimit;
 pub use entry::applied_index;
 pub use gate::TermAndLogEnd;
 pub use handle::{
     AdmitError, AppliedProposal, Consensus, InitializeError, ProposeError, StartError, Status, StatusWatch,
 };
-pub use known::RecordCache;
 pub use machine::{Committed, Fatal, Outcome, StateMachine};
 pub use progress::{ApplyTimeout, Progress, Sample, UnappliedEntry};
+pub use rate_limit::RateLimit;
+pub use record_cache::RecordCache;
 pub use records::{Changes, NameKey, Record, RecordsMut, View};
 pub use runtime::{Runtime, SeedGuard};
 pub use settings::Settings;

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use parking_lot::Mutex;
 
-use crate::allowance::RateLimit;
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
 use crate::gate::{Gate, TermAndLogEnd};
 use crate::limits::{TERMS_AHEAD_MAX, VITAL_KIB_BURST, VITAL_KIB_EVERY_MS};
 use crate::progress::Progress;
+use crate::rate_limit::RateLimit;
 use crate::settings::is_vital;
 use crate::snapshot::{SnapshotGuard, SnapshotRefused};
 use crate::storage::{Storage, WriteKind};

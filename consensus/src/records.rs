@@ -7,8 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::StoreFault;
-use crate::known::RecordCache;
 use crate::limits::{NAME_BYTES_MAX, RECORD_BYTES_MAX, RECORD_KEY_BYTES_MAX};
+use crate::record_cache::RecordCache;
 
 /// A record and its key.
 pub type Record = (Vec<u8>, Bytes);

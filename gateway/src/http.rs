@@ -17,7 +17,7 @@ use serde_json::json;
 use symbolon_accounts::password::Password;
 use symbolon_client::voucher::VOUCHER_BYTES_MAX;
 use symbolon_client::{Code, Error, Identity};
-use symbolon_http::places::{SlotOwner, SlotPool};
+use symbolon_http::slots::{SlotOwner, SlotPool};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};

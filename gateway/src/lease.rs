@@ -13,9 +13,9 @@ use symbolon_wire::limits::TEXT_BYTES_MAX;
 use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::ask::Request;
 use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
 use crate::messages::{LeaseId, LeaseRequest, LeaseResponse, Login, RENEW_PATH, REVOKE_PATH};
+use crate::request::Request;
 use crate::roles::{Role, RoleName, parse};
 use crate::{Tell, is_refusal, line};
 

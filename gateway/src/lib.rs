@@ -2,25 +2,25 @@
 //! that are due (docs/leases.md, docs/contributing/design/leases.md). It is stateless, so any other gateway can take
 //! over at any moment.
 //!
-//! [`daemon`] is the server, [`lease`] is the client for programs, and [`operate`] is the client for operators.
+//! [`daemon`] is the server, [`lease`] is the client for programs, and [`lease_admin`] is the client for operators.
 #![forbid(unsafe_code)]
 
-mod answers;
-pub mod ask;
 mod connection;
 pub mod daemon;
 mod database;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+pub mod gateway_policy;
+mod handlers;
 mod http;
 pub mod lease;
+pub mod lease_admin;
 pub mod limits;
 mod messages;
 pub mod metrics;
-pub mod operate;
 pub mod overdue;
 pub mod records;
-pub mod rights;
+pub mod request;
 pub mod roles;
 pub mod rotations;
 mod sweep;

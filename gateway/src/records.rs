@@ -6,7 +6,7 @@ use symbolon_client::{Client, Error, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
 
-use crate::rights::Rights;
+use crate::gateway_policy::Rights;
 
 /// The purpose that the audit log shows for these reads.
 const PURPOSE: &str = "rotation";

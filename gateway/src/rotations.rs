@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::StreamExt as _;
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{Failed, ROTATIONS, Rotation, change, find};
-use symbolon_accounts::turn::{Outcome, RotationRequest, run};
+use symbolon_accounts::rotation::{Outcome, RotationRequest, run};
 use symbolon_client::{Client, Code, Error};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;

@@ -11,9 +11,9 @@ use symbolon_crypto::enc::sha256;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::answers::short_fingerprint;
 use crate::daemon::Gateway;
 use crate::database::ServedDatabase;
+use crate::handlers::short_fingerprint;
 use crate::limits::{ACCOUNT_RETENTION_S, DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, RETRY_EVERY, SWEEP_EVERY};
 use crate::line;
 use crate::roles::path_of;

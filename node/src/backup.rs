@@ -4,8 +4,8 @@
 
 use crate::clocks;
 use crate::config::Config;
-use crate::copies;
 use crate::key_file::KeyFile;
+use crate::live_copy;
 use crate::rosters;
 use crate::token::{Token, TokenError};
 use nix::errno::Errno;
@@ -161,7 +161,7 @@ fn print_summary(backup: &Path, summary: &str) -> Result<(), BackupCommandError>
 /// Copies the store and the keys into one directory, and verifies the copy.
 fn copy_node_data(config: &Config, to: &Path) -> Result<Checked, BackupCommandError> {
     let store = to.join(STORE_DIR);
-    match copies::ask(&config.data).map_err(file_error(&config.data))? {
+    match live_copy::ask(&config.data).map_err(file_error(&config.data))? {
         // The running node's copy shares files with its store, and is deleted afterwards; a restore copies them.
         Some(running) => backup::restore(&running.store, &store)?,
         None => backup::backup(&config.data.join(STORE_DIR), &store)?,

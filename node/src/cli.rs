@@ -44,7 +44,7 @@ enum Command {
         config: PathBuf,
     },
     /// Fetch the signing keys of an OIDC issuer; the node runs this in a separate process
-    #[command(hide = true, name = crate::platforms::COMMAND)]
+    #[command(hide = true, name = crate::issuer_keys::COMMAND)]
     FetchKeys {
         /// Issuer URL, as it appears in tokens
         url: String,
@@ -151,7 +151,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             if config.development {
                 tracing::warn!("DEVELOPMENT: memory is not locked, core dumps are possible, any token is accepted");
             } else {
-                crate::lockdown::production().map_err(crate::run::RunError::from)?;
+                crate::hardening::production().map_err(crate::run::RunError::from)?;
             }
             stop_when_stdin_closes();
             let stop = Stop::listen()?;
@@ -179,7 +179,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         Command::CheckToken { config } => {
             let config = Config::read(&config)?;
             if !config.development {
-                crate::lockdown::forbid_dumps_and_tracing().map_err(RunError::from)?;
+                crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
             let rosters = crate::rosters::of_member(&config)?;
             let token = crate::run::open_own_token(&config, rosters.newest())?;
@@ -189,7 +189,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             url,
             inner,
             development,
-        } => crate::platforms::fetch(&url, inner, development)?,
+        } => crate::issuer_keys::fetch(&url, inner, development)?,
         Command::CheckConfig { config } => {
             print_stdout(&Config::effective_settings(&config)?)?;
             let config = Config::read(&config)?;
@@ -231,7 +231,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
                 return Ok(service::hand_over((&config, &path), "drill", &from)?);
             }
             if !config.development {
-                crate::lockdown::forbid_dumps_and_tracing().map_err(RunError::from)?;
+                crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
             let runtime = tokio::runtime::Runtime::new().map_err(RunError::Runtime)?;
             print_stdout(&runtime.block_on(crate::drill::drill(config, &from))?)?;

@@ -5,7 +5,7 @@
 use quinn::Connection;
 use std::net::IpAddr;
 use symbolon_crypto::Hash;
-use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
+use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_custody::gate::clock_apart;
-use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
+use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
 use symbolon_node_core::{Member, Standing, Tasks, status};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};

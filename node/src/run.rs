@@ -5,12 +5,12 @@ use crate::backup;
 use crate::clocks::{self, Machine};
 use crate::config::Config;
 use crate::connection_limits::InboundConnections;
-use crate::copies;
 use crate::http;
+use crate::issuer_keys::KeyFetchProcess;
+use crate::join;
 use crate::key_file::KeyFile;
-use crate::newcomer;
+use crate::live_copy;
 use crate::peers::Peers;
-use crate::platforms::KeyFetchProcess;
 use crate::rosters;
 use crate::sealed;
 use crate::server::{self, Server};
@@ -129,7 +129,7 @@ pub(crate) enum RunError {
     #[error("the runtime does not start: {0}")]
     Runtime(std::io::Error),
     #[error(transparent)]
-    Lockdown(#[from] crate::lockdown::LockdownError),
+    Lockdown(#[from] crate::hardening::LockdownError),
 }
 
 impl RunError {
@@ -438,7 +438,7 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     tokio::spawn(stop.clone().watch());
     let known = match rosters::known(&config)? {
         Some(known) if known.newest().node(config.node).is_some() => Some(known),
-        _ if config.cluster.is_some() => newcomer::join(&config, &stop).await?,
+        _ if config.cluster.is_some() => join::join(&config, &stop).await?,
         _ => return Err(RunError::IdentityMismatch(config.node)),
     };
     let Some(known) = known else { return Ok(()) };
@@ -589,7 +589,7 @@ impl NodeResources {
         if let Some(http) = &config.http {
             tasks.spawn(http::serve(http::of_member(Arc::clone(&member)), http.listen));
         }
-        tasks.spawn(copies::serve(Arc::clone(&member), config.data.clone()));
+        tasks.spawn(live_copy::serve(Arc::clone(&member), config.data.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
         let genesis = self.begun.genesis().hash;

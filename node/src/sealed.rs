@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_http::places::{Admitted, SlotOwner, SlotPool};
+use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
 use symbolon_wire::frame::{ALPN_UNSEAL, CLOSED_SEALED};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;

@@ -9,7 +9,7 @@ use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, VarInt};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use symbolon_http::places::Admitted;
+use symbolon_http::slots::Admitted;
 use symbolon_node_core::message_memory::{Budgets, ReceiveError};
 use symbolon_node_core::peer_requests::{self, IntroductionError};
 use symbolon_node_core::requests::{self, Client, failed, is_registered};

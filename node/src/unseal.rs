@@ -29,7 +29,7 @@ use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_crypto::unseal::{NodePoint, Part, combine};
 use symbolon_crypto::{Hash, own};
-use symbolon_http::places::Admitted;
+use symbolon_http::slots::Admitted;
 use symbolon_node_core::{PendingAuditEntries, UnsealKeys, error};
 use symbolon_store::free_bytes;
 use symbolon_wire::frame::{CLOSED_NO_OPERATOR, NO_ROOM};

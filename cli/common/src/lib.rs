@@ -1,8 +1,8 @@
 //! Code that all commands of `symbolon` share: output, prompts, errors, settings and connecting.
 #![forbid(unsafe_code)]
 
-pub mod agree;
 pub mod bulk_write;
+pub mod confirmation;
 pub mod consent;
 pub mod dotenv;
 pub mod error_advice;

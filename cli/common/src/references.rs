@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use symbolon_crypto::enc::sha256;
 
-use crate::agree::answer;
+use crate::confirmation::answer;
 use crate::consent::Consents;
 use crate::dotenv::Variable;
 use crate::failure::{Error, file, usage};

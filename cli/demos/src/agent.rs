@@ -13,12 +13,12 @@ use symbolon_devcluster::dump::core_dump;
 use symbolon_devcluster::leak::{Needle, Needles, scan, scan_process};
 use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
-use symbolon_proxy::trial::Trial;
+use symbolon_proxy::mock_api::Trial;
 use symbolon_wire::codes::Exit;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
-use super::stage::{Stage, ensure};
+use super::runner::{Stage, ensure};
 
 const AGENT: &str = include_str!("agent.py");
 /// The folder of an application, as it is after the import of a `.env` file.

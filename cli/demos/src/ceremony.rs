@@ -14,7 +14,7 @@ use symbolon_devcluster::{Cluster, Spec, TokenKind};
 use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
-use super::stage::{Stage, ensure, expect_code};
+use super::runner::{Stage, ensure, expect_code};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 const REGIONS: &[&str] = &["eu-west", "us-east", "ap-northeast"];

@@ -15,7 +15,7 @@ use symbolon_devcluster::leak::{Hit, Location, Needle, Needles, Report, scan, sc
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zeroize::Zeroizing;
 
-use super::stage::ensure;
+use super::runner::ensure;
 use super::story::{World, client, secret};
 
 /// The size of s_i in a fragment s_i ‖ γ_i, in bytes.

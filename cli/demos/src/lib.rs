@@ -8,12 +8,12 @@
 mod agent;
 pub mod ceremony;
 #[cfg(feature = "evidence")]
+mod leader_failover;
+#[cfg(feature = "evidence")]
 mod leaks;
 mod members;
 mod regions;
-mod stage;
-#[cfg(feature = "evidence")]
-mod storm;
+mod runner;
 #[cfg(feature = "evidence")]
 mod story;
 

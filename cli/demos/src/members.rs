@@ -18,7 +18,7 @@ use symbolon_wire::codes::Exit;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::stage::{Stage, ensure};
+use super::runner::{Stage, ensure};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// The number of secrets that are stored before the scenario begins.

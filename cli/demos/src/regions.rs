@@ -14,7 +14,7 @@ use symbolon_devcluster::{Cluster, Relays, Spec, TokenKind};
 use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
-use super::stage::Stage;
+use super::runner::Stage;
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// The regions, which are assigned to the nodes in turn, so that the first two have two nodes each.

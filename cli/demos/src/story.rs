@@ -14,9 +14,9 @@ use symbolon_wire::codes::Exit;
 use symbolon_wire::tls;
 use zeroize::Zeroizing;
 
+use super::leader_failover;
 use super::leaks::{self, LeakSearchInput};
-use super::stage::{Stage, ensure, expect_code};
-use super::storm;
+use super::runner::{Stage, ensure, expect_code};
 
 /// The path of the demo's secret.
 const SECRET: &str = "prod/stripe/key";
@@ -110,7 +110,7 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
             2 => put(&world).await,
             3 => read(&world).await,
             4 => read_denied(&world).await,
-            5 => storm::play(&mut world).await,
+            5 => leader_failover::play(&mut world).await,
             6 => leaks::dump(&mut world).await,
             7 => audit(&world).await,
             _ => leaks::search(&mut world).await,

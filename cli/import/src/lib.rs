@@ -8,15 +8,15 @@ mod cluster;
 mod env_text;
 mod json;
 mod loaders;
-mod moving;
+mod move_secrets;
 mod other_files;
 mod source;
 
 use std::path::PathBuf;
 
 use clap::Args;
-use symbolon_cli_common::agree;
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, counted, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -25,7 +25,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, time};
 
 use access::Access;
-pub use moving::LEAKED;
+pub use move_secrets::LEAKED;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]
@@ -71,10 +71,10 @@ pub struct Import {
 pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     match &import.source {
         Some(file) if import.moves => {
-            return moving::move_keys(import, file, settings).await.map(|()| DONE);
+            return move_secrets::move_keys(import, file, settings).await.map(|()| DONE);
         }
         Some(file) if import.undo => {
-            return moving::undo(file, settings).await.map(|()| DONE);
+            return move_secrets::undo(file, settings).await.map(|()| DONE);
         }
         _ => {}
     }
@@ -118,7 +118,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
             ", and policies and agents"
         };
         let secrets = counted(writes, "secret", "secrets");
-        agree::to(&format!("Write {secrets}{access}?"))?;
+        confirmation::to(&format!("Write {secrets}{access}?"))?;
     }
     // First, because policies decide who may write.
     if let Some(access) = access {

@@ -11,8 +11,8 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
 use super::pins::Pins;
+use super::reviewed_tools;
 use super::rules::{Patterns, is_sql, limit, matches_pattern};
-use super::seen;
 use super::servers;
 
 /// A tool argument from the command line, written as `ARGUMENT=TEXT`.
@@ -98,7 +98,7 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
 
 /// Rejects a rule for a tool or an argument that the server does not have.
 fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
-    let Some(tools) = seen::of(&settings.user_file, &allow.server)? else {
+    let Some(tools) = reviewed_tools::of(&settings.user_file, &allow.server)? else {
         return Ok(());
     };
     let (server, tool) = (&allow.server, &allow.tool);

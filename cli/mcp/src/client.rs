@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::settings::{Readers, Settings, home, replace_file};
-use symbolon_scan::known_places::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
+use symbolon_scan::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
 use super::json::Json;
 use super::toml::Toml;

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::{Settings, home};
-use symbolon_scan::known_places::{ANTIGRAVITY, CLINE, ROO_CODE};
+use symbolon_scan::credential_files::{ANTIGRAVITY, CLINE, ROO_CODE};
 
 use super::client::{command, is_serve_command, read_or_new, variables_of, write};
-use symbolon_proxy::forms::named::is_reference;
+use symbolon_proxy::forms::variables::is_reference;
 
 use super::keys::delivery;
 use super::servers;
@@ -155,7 +155,7 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
     };
     settings.output.list(&rows.iter().map(record).collect::<Vec<_>>(), "")?;
     if !connect.yes {
-        agree::to(&format!("Write {}?", path.display()))?;
+        confirmation::to(&format!("Write {}?", path.display()))?;
     }
     write(&path, &document.text())?;
     say("written; restart the client");

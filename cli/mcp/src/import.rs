@@ -6,8 +6,8 @@ use std::path::{Path as FilePath, PathBuf};
 
 use clap::Args;
 use futures::StreamExt;
-use symbolon_cli_common::agree;
 use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write as write_values};
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::limits::SERVER_TRIAL_TIMEOUT;
 use symbolon_cli_common::output::{Record, counted, say};
@@ -17,7 +17,9 @@ use symbolon_cli_common::settings::{MCP_SERVERS, Settings};
 use symbolon_wire::path::Path;
 
 use super::client::{self, Remote, write};
-use super::found::{Key, ServerToImport, choose_free_folders, find_keys, rename_on_conflict, works_without_client};
+use super::import_plan::{
+    Key, ServerToImport, choose_free_folders, find_keys, rename_on_conflict, works_without_client,
+};
 use super::keys::{self, KeyDelivery};
 use super::package::Package;
 use super::servers::{self, Server};
@@ -109,7 +111,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         ));
     }
     if !import.yes {
-        agree::to(&format!("Take {summary}?"))?;
+        confirmation::to(&format!("Take {summary}?"))?;
     }
     let mut added = servers.values();
     let has_unpinned = added.any(|server| Package::of(server).is_some_and(|package| package.version.is_none()));

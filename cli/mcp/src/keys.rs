@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use symbolon_proxy::apis::{Apis, KeyPlacement};
 use symbolon_proxy::forms::is_ordinary_text;
-use symbolon_proxy::forms::named::{KEY_CHARS_MIN, holds_key, is_key, is_named, pairs};
+use symbolon_proxy::forms::variables::{KEY_CHARS_MIN, holds_key, is_key, is_named, pairs};
 
 /// How a server gets a key after it has been removed from a client's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

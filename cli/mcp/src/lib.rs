@@ -5,8 +5,8 @@ mod add;
 mod allow;
 pub(crate) mod client;
 mod connect;
-mod found;
 mod import;
+mod import_plan;
 mod json;
 mod keys;
 mod mediator;
@@ -14,10 +14,10 @@ pub mod message;
 mod package;
 mod pins;
 mod review;
+mod reviewed_tools;
 mod rules;
-mod said;
-mod seen;
 mod serve;
+mod server_message;
 mod servers;
 mod toml;
 mod tools;
@@ -110,7 +110,7 @@ fn list(settings: &Settings) -> Result<(), Error> {
 fn remove(name: &str, settings: &Settings) -> Result<(), Error> {
     let server = servers::one(&settings.user_file, name)?;
     servers::change(&settings.user_file, &[(name.to_owned(), None)].into())?;
-    seen::set(&settings.user_file, name, None)?;
+    reviewed_tools::set(&settings.user_file, name, None)?;
     say(&format!(
         "removed {name}, which was: {}\nRemove it from your clients' settings too: symbolon mcp connect CLIENT {name} --remove",
         shell_words(&server.run)

@@ -12,9 +12,9 @@ use symbolon_run::run_log::Log;
 
 use super::message::{Invalid, line, read};
 use super::pins::Pins;
+use super::reviewed_tools::INSTRUCTIONS;
 use super::rules::Rules;
-use super::said::{parse_offer, repair_json};
-use super::seen::INSTRUCTIONS;
+use super::server_message::{parse_offer, repair_json};
 
 pub(super) struct Mediator {
     /// The tool rules. `None` allows all tools.

@@ -8,7 +8,7 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::counted;
 use symbolon_run::child::tell;
 
-use super::seen::{self, INSTRUCTIONS, Tools};
+use super::reviewed_tools::{self, INSTRUCTIONS, Tools};
 
 /// The reviewed tool definitions of one server, against which its tool lists and calls are checked.
 pub(super) struct Pins {
@@ -29,7 +29,7 @@ struct State {
 
 impl Pins {
     pub(super) fn of(user_file: PathBuf, server: &str, review: bool) -> Result<Self, Error> {
-        let tools = seen::of(&user_file, server)?;
+        let tools = reviewed_tools::of(&user_file, server)?;
         let state = State {
             is_first_list: tools.as_ref().is_none_or(|tools| !tools.complete),
             is_unsaved: false,
@@ -116,7 +116,7 @@ impl Pins {
     fn reload(&self, state: &mut State) {
         // If the file is missing, the state in memory remains valid.
         if !state.is_unsaved
-            && let Ok(Some(tools)) = seen::of(&self.user_file, &self.server)
+            && let Ok(Some(tools)) = reviewed_tools::of(&self.user_file, &self.server)
         {
             state.is_first_list &= !tools.complete;
             state.tools = tools;
@@ -125,7 +125,7 @@ impl Pins {
 
     fn save(&self, state: &mut State) {
         let (server, tools) = (&self.server, &state.tools);
-        let result = seen::set(&self.user_file, server, Some(tools));
+        let result = reviewed_tools::set(&self.user_file, server, Some(tools));
         if let Err(error) = &result {
             tell(&format!(
                 "warning: the tools of {server} cannot be recorded, so its next start knows of no change: {error}"
@@ -237,11 +237,11 @@ mod tests {
             assert!(trusted.check("today").is_ok());
         }
 
-        let mut tools = seen::of(&user_file, "git").unwrap().unwrap();
+        let mut tools = reviewed_tools::of(&user_file, "git").unwrap().unwrap();
         let waiting = std::mem::take(&mut tools.waiting);
         assert_eq!(waiting.len(), 3);
         tools.seen.extend(waiting);
-        seen::set(&user_file, "git", Some(&tools)).unwrap();
+        reviewed_tools::set(&user_file, "git", Some(&tools)).unwrap();
         assert!(
             later.check("add").is_ok() && later.check("push").is_ok(),
             "without a restart"

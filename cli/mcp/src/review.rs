@@ -5,13 +5,13 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use serde_json::Value;
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all, yaml};
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
-use super::seen;
+use super::reviewed_tools;
 use super::servers;
 
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct Review {
 pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> {
     let server = &review.server;
     servers::one(&settings.user_file, server)?;
-    let tools = seen::of(&settings.user_file, server)?.unwrap_or_default();
+    let tools = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
     if let Some(unknown) = review.tools.iter().find(|tool| !tools.waiting.contains_key(*tool)) {
         return Err(Error::new(
             Code::NotFound,
@@ -73,7 +73,7 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
                 .next("run this on a terminal"),
         );
     }
-    agree::to(&format!("Open {tool_count} of {server} to agents?"))?;
+    confirmation::to(&format!("Open {tool_count} of {server} to agents?"))?;
     let rules = servers::one(&settings.user_file, server)?.tools;
     let without_rule = |tool: &&String| rules.as_ref().is_some_and(|rules| rules.rule(tool).is_none());
     let without_rule: Vec<&str> = chosen.keys().filter(without_rule).map(String::as_str).collect();
@@ -86,12 +86,12 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
     };
     say(&format!("agents may use what you have seen{note}"));
     // The server may have changed them again since.
-    let mut now = seen::of(&settings.user_file, server)?.unwrap_or_default();
+    let mut now = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
     for (name, tool) in chosen {
         if now.waiting.get(&name) == Some(&tool) {
             now.waiting.remove(&name);
             now.seen.insert(name, tool);
         }
     }
-    seen::set(&settings.user_file, server, Some(&now))
+    reviewed_tools::set(&settings.user_file, server, Some(&now))
 }

@@ -5,13 +5,13 @@ use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::settings::Settings;
 
+use super::reviewed_tools::{self, INSTRUCTIONS};
 use super::rules::Rules;
-use super::seen::{self, INSTRUCTIONS};
 use super::servers;
 
 pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
     let rules = servers::one(&settings.user_file, server)?.tools;
-    let tools = seen::of(&settings.user_file, server)?.unwrap_or_default();
+    let tools = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
     // A changed tool is shown with the description that the user reviewed.
     let known = tools.waiting.iter().chain(&tools.seen);
     let known: std::collections::BTreeMap<_, _> = known.collect();

@@ -14,14 +14,14 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_run::child::SELF_EXE;
-use symbolon_run::child::left::Descendants;
+use symbolon_run::child::descendants::Descendants;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
 use super::client::{self, Entry};
-use super::seen;
+use super::reviewed_tools;
 use super::servers::{self, Server};
 
 /// The last MCP version whose sessions begin with `initialize`, and the first version without sessions.
@@ -62,7 +62,11 @@ impl<'a> Trial<'a> {
             .map(|(name, server)| (name.clone(), Some(server.clone())));
         servers::change(&trial.file(), &definitions.collect())?;
         for name in servers.keys().filter(|_| tools == ReviewedToolsHandling::Kept) {
-            seen::set(&trial.file(), name, seen::of(&settings.user_file, name)?.as_ref())?;
+            reviewed_tools::set(
+                &trial.file(),
+                name,
+                reviewed_tools::of(&settings.user_file, name)?.as_ref(),
+            )?;
         }
         Ok(trial)
     }
@@ -77,10 +81,16 @@ impl<'a> Trial<'a> {
         let selected = selected.map(|(name, server)| (name.clone(), Some(server.clone())));
         servers::change(&settings.user_file, &selected.collect())?;
         for name in names {
-            if self.tools == ReviewedToolsHandling::Untouched && seen::of(&settings.user_file, name)?.is_some() {
+            if self.tools == ReviewedToolsHandling::Untouched
+                && reviewed_tools::of(&settings.user_file, name)?.is_some()
+            {
                 continue;
             }
-            seen::set(&settings.user_file, name, seen::of(&self.file(), name)?.as_ref())?;
+            reviewed_tools::set(
+                &settings.user_file,
+                name,
+                reviewed_tools::of(&self.file(), name)?.as_ref(),
+            )?;
         }
         Ok(())
     }

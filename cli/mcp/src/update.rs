@@ -6,7 +6,7 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::Settings;
 
 use super::package::Package;
-use super::seen;
+use super::reviewed_tools;
 use super::servers;
 use super::trial;
 
@@ -52,7 +52,10 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
             ));
             continue;
         }
-        let pending_review = seen::of(&settings.user_file, &name)?.unwrap_or_default().waiting.len();
+        let pending_review = reviewed_tools::of(&settings.user_file, &name)?
+            .unwrap_or_default()
+            .waiting
+            .len();
         records.push(
             Record::new()
                 .with("server", name)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use http::Uri;
 
-use crate::bound::Bound;
+use crate::bound_service::Bound;
 use crate::host::{HTTPS, Host, Target};
 use crate::proxy::Proxy;
 

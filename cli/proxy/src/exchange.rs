@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use crate::bound::Bound;
+use crate::bound_service::Bound;
 use crate::journal::{Journal, RequestEnd};
 use crate::refusal::Refusal;
 

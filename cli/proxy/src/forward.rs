@@ -13,15 +13,15 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::aws::{self, Scope};
-use crate::bound::{ActiveKey, Bound, aborted};
+use crate::bound_service::{ActiveKey, Bound, aborted};
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::host::Target;
 use crate::keys::{self, Candidates, SelectedKey};
 use crate::limits::POOL_IDLE_TIMEOUT;
 use crate::proxy::ProxyState;
-use crate::received::{Decoder, MaskedBody, mask_fields, withdrawn};
 use crate::refusal::Refusal;
 use crate::request;
+use crate::response_body::{Decoder, MaskedBody, mask_fields, withdrawn};
 use crate::upstream::{Connector, Upstream};
 use crate::websocket;
 

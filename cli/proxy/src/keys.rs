@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::apis::KeyPlacement;
 use crate::aws::Scope;
-use crate::bound::{ActiveKey, AuthMethod, Bound, secret_value};
+use crate::bound_service::{ActiveKey, AuthMethod, Bound, secret_value};
 use crate::refusal::Refusal;
 
 /// The header fields in which APIs accept credentials. With its own credentials, a program could send data to another

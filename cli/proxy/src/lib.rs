@@ -11,11 +11,13 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod absolute_url;
 pub mod apis;
 pub mod authority;
 mod aws;
-pub mod bound;
+pub mod bound_service;
 pub mod clients;
+mod dns;
 mod exchange;
 pub mod forms;
 mod forward;
@@ -27,16 +29,14 @@ mod keys;
 mod limits;
 mod listeners;
 pub mod mask;
-mod names;
+pub mod mock_api;
 mod peer;
-mod plain;
 pub mod proxy;
-mod received;
 pub mod refusal;
 mod request;
+mod response_body;
 pub mod roots;
 pub mod rules;
-pub mod trial;
 mod tunnel;
 pub mod upstream;
 mod websocket;

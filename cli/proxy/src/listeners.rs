@@ -16,12 +16,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
+use crate::absolute_url::handle_absolute_url;
+use crate::dns::FakeDns;
 use crate::forward::{ForwardRequest, ResponseBody, empty, forward, refused};
 use crate::host::{HTTP, HTTPS, Target};
 use crate::limits::{FLUSH_DELAY, HEADER_BYTES_MAX};
-use crate::names::FakeDns;
 use crate::peer;
-use crate::plain::handle_absolute_url;
 use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
 use crate::tunnel::{TunnelEnd, handle_tunneled, serve_direct_tls};

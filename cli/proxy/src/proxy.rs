@@ -16,13 +16,13 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinHandle;
 
 use crate::authority::{Authority, NoCertificate};
-use crate::bound::Bound;
+use crate::bound_service::Bound;
+use crate::dns::FakeDns;
 use crate::forward::ConnectionPools;
 use crate::host::{Host, Target};
 use crate::journal::{Journal, RequestStart};
 use crate::keys::Candidates;
 use crate::listeners;
-use crate::names::FakeDns;
 use crate::refusal::Refusal;
 use crate::upstream::Upstream;
 

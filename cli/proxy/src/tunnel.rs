@@ -15,7 +15,7 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, TlsAcceptor};
 
 use crate::apis::KeyPlacement;
 use crate::aws;
-use crate::bound::Bound;
+use crate::bound_service::Bound;
 use crate::exchange::Exchange;
 use crate::forward::{ForwardRequest, ResponseBody, forward};
 use crate::host::{Host, Target};

@@ -9,10 +9,10 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::timeout;
 
-use crate::bound::ActiveKey;
+use crate::bound_service::ActiveKey;
 use crate::exchange::Exchange;
 use crate::limits::{COPY_BYTES, FLUSH_DELAY};
-use crate::received::{KeyMasks, withdrawn};
+use crate::response_body::{KeyMasks, withdrawn};
 
 /// Copies until either side ends or a key is withdrawn.
 pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, logins: Vec<Arc<ActiveKey>>, exchange: Arc<Exchange>) {

@@ -9,7 +9,7 @@ use hyper::client::conn::http1;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::bound::Bound;
+use symbolon_proxy::bound_service::Bound;
 use symbolon_proxy::journal::Journal;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;

@@ -18,7 +18,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{Apis, Service};
-use symbolon_proxy::bound::Bound;
+use symbolon_proxy::bound_service::Bound;
 use symbolon_proxy::host::Host;
 use symbolon_proxy::journal::{Journal, RequestEnd, RequestStart};
 use symbolon_proxy::proxy::Proxy;

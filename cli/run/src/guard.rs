@@ -10,7 +10,7 @@ use std::sync::Arc;
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::bound::Bound;
+use symbolon_proxy::bound_service::Bound;
 use zeroize::Zeroizing;
 
 use super::proxy::Key;

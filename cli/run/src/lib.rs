@@ -2,19 +2,18 @@
 //! can also let the command use API keys through a proxy, without ever holding them.
 #![forbid(unsafe_code)]
 
+mod approval_extension;
 pub mod bindings;
 mod check;
 pub mod child;
 mod env_files;
-mod extension;
 mod files;
 mod guard;
-mod hosts;
+mod host_confirmation;
 mod lease;
 pub mod lease_tls;
 mod lock;
 pub mod masking;
-mod out_of_reach;
 mod parts;
 mod proxy;
 mod renew;
@@ -23,6 +22,7 @@ pub mod run_log;
 pub mod runs;
 mod sandbox;
 mod serve;
+mod unreachable_processes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -236,7 +236,7 @@ pub async fn run_with(
     {
         let api = spec.resolve_api(&settings.apis)?;
         if is_from_file && api.has_explicit_host {
-            hosts::confirm(&client, &api, settings).await?;
+            host_confirmation::confirm(&client, &api, settings).await?;
         }
         let key = read(&client, &api.path, &purpose).await?;
         keys.push(run.proxied.bind(api, &key)?);
@@ -335,7 +335,7 @@ pub async fn run_with(
     guard.check_arguments(&run.command)?;
     let mut proxy = None;
     if proxied {
-        out_of_reach::warn_about_containers(&run.command);
+        unreachable_processes::warn_about_containers(&run.command);
         // The command must not read this process's memory, which holds the login and the keys.
         let result = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         result.map_err(|error| local(format!("other programs could read this one's memory: {error}")))?;
@@ -398,7 +398,7 @@ pub async fn run_with(
             outcome = restart::run_until_change(command, watches) => outcome,
             never = restart::report_changes(&client, watched) => match never {},
             never = leases.keep_renewed(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
-            never = extension::request_in_time(&client, rights.as_ref(), &renewed_paths, &run.purpose) => match never {},
+            never = approval_extension::request_in_time(&client, rights.as_ref(), &renewed_paths, &run.purpose) => match never {},
         };
         leases.end().await;
         outcome
@@ -416,7 +416,7 @@ pub async fn run_with(
     if (1..126).contains(&outcome.code) {
         proxy.report_unused_apis(&run.proxied);
     }
-    out_of_reach::warn_about_leftover_processes(proxy);
+    unreachable_processes::warn_about_leftover_processes(proxy);
     proxy.log.end(outcome.code)?;
     Ok(outcome)
 }

@@ -15,7 +15,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{ApiSpec, Apis, BadService, Service, Site};
-use symbolon_proxy::bound::Bound;
+use symbolon_proxy::bound_service::Bound;
 use symbolon_proxy::clients::variables;
 use symbolon_proxy::host::{Host, Reach, Target};
 use symbolon_proxy::journal::Journal;

@@ -8,7 +8,7 @@ use symbolon_cli_common::times::{now_ms, show_ms};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
-use symbolon_proxy::bound::Closed;
+use symbolon_proxy::bound_service::Closed;
 use tokio::time::timeout;
 
 use crate::child::tell;

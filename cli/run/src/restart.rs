@@ -19,7 +19,7 @@ use symbolon_wire::Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::child::left::Descendants;
+use crate::child::descendants::Descendants;
 use crate::child::{SELF_EXE, signals};
 
 /// How long to wait for the notification of a change after the command has already failed.

@@ -17,10 +17,10 @@ use symbolon_crypto::enc::sha256;
 use symbolon_proxy::forms::{Forms, KeyMatch, Place};
 use symbolon_settings::text::shell_word;
 
-use super::accepted::{self, IgnoreList};
 use super::history::{Commit, Read};
+use super::ignore_list::{self, IgnoreList};
 use super::others_can_read;
-use crate::known_places::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
+use crate::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
 /// The maximum number of keys that are recorded, and of locations for each key.
 const KEYS_MAX: usize = 10_000;
@@ -189,7 +189,7 @@ impl Findings {
     pub(super) fn load_accepted(&self, folder: &Path) {
         let loaded = self.state().accepted.load(folder);
         if let Err(error) = loaded {
-            self.report_unreadable(&folder.join(accepted::FILE), &error.in_one_line());
+            self.report_unreadable(&folder.join(ignore_list::FILE), &error.in_one_line());
         }
     }
 
@@ -369,7 +369,7 @@ impl Findings {
         {
             summary += &format!(
                 "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}; -o yaml shows each commit",
-                accepted::FILE
+                ignore_list::FILE
             );
         }
         say(&format!(

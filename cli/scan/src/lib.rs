@@ -2,11 +2,11 @@
 //! digests of the secrets.
 #![forbid(unsafe_code)]
 
-mod accepted;
+pub mod credential_files;
 mod files;
 mod findings;
 pub mod history;
-pub mod known_places;
+mod ignore_list;
 
 use std::path::{Path, PathBuf};
 
@@ -62,7 +62,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         .into_iter()
         .map(|path| canonical(path))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut known_paths = home.as_deref().map(known_places::existing_in).unwrap_or_default();
+    let mut known_paths = home.as_deref().map(credential_files::existing_in).unwrap_or_default();
     match scan.paths.is_empty() {
         true => roots.push(current_dir.clone()),
         false => known_paths.retain(|path| roots.iter().any(|root| path.starts_with(root))),

@@ -24,7 +24,7 @@ use symbolon_wire::Code;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
 use tokio::task::JoinSet;
 
-use super::audit_saved;
+use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
 use crate::verbs::prove::Prove;
 use crate::verbs::status::lost;
@@ -154,8 +154,8 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 return Err(usage(what));
             }
             let client = connect_for_long(settings).await?;
-            if audit_saved::replaced_nodes(&client)?.contains(&node) {
-                let saved = audit_saved::folder(&client, node, settings);
+            if audit_saved_logs::replaced_nodes(&client)?.contains(&node) {
+                let saved = audit_saved_logs::folder(&client, node, settings);
                 return Err(
                     usage(format!("node {node} was replaced, and cannot be asked any more")).next(format!(
                         "the operator who signed last has its log in {}, if the node still answered then",
@@ -207,7 +207,7 @@ async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
         };
         let span = export.when.span();
         let scanned = match replaced.contains(&node) {
-            true => audit_saved::scan(&client, node, span, settings, write).map(Option::unwrap_or_default),
+            true => audit_saved_logs::scan(&client, node, span, settings, write).map(Option::unwrap_or_default),
             false => while_waiting("writing entries", scan(&client, node, span, &archives, write)).await,
         };
         match scanned {
@@ -299,7 +299,7 @@ pub(super) async fn current_and_replaced_nodes(
     client: &Client,
     node: Option<u16>,
 ) -> Result<(Vec<u16>, Vec<u16>), Error> {
-    let replaced = audit_saved::replaced_nodes(client)?;
+    let replaced = audit_saved_logs::replaced_nodes(client)?;
     match node {
         Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),
         Some(_) => Ok((selected_nodes(client, node).await?, Vec::new())),

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::audit::current_and_replaced_nodes;
 use super::audit_requests::{Request, group_by_request, is_lookup, what};
-use super::audit_saved;
+use super::audit_saved_logs;
 use symbolon_audit::follow::Entry;
 
 #[derive(Debug, Clone, Args)]
@@ -197,7 +197,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     for node in replaced {
         let mut newest = NewestMatches::default();
         let keep = |entry| newest.keep(&search, entry);
-        let saved = audit_saved::scan(&client, node, search.when.span(), settings, keep).transpose();
+        let saved = audit_saved_logs::scan(&client, node, search.when.span(), settings, keep).transpose();
         scanned.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
     }
     scanned.sort_by_key(|(node, _)| *node);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Subcommand;
-use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::confirmation::{self, Signing};
 use symbolon_cli_common::failure::{DONE, Error, file, not_empty, usage};
 use symbolon_cli_common::output::{Record, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
@@ -246,7 +246,7 @@ fn agreed(command: &ParsedCommand, path: &Path, body_hash: Option<&str>, setting
         look: format!("symbolon command show {}", path.display()),
         named: format!("symbolon command sign {} --body-hash HASH", path.display()),
     };
-    agree::agreed(&signing, body_hash, settings, || show(command, settings))
+    confirmation::agreed(&signing, body_hash, settings, || show(command, settings))
 }
 
 /// The hint that explains how several operators sign one change.

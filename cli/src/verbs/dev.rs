@@ -132,7 +132,7 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
         "--fresh deletes all secrets in {}. Keys that import --move or mcp import have taken out of files have no other copy",
         folder.display()
     ));
-    match symbolon_cli_common::agree::answer("Delete them? [y/N]")?.as_str() {
+    match symbolon_cli_common::confirmation::answer("Delete them? [y/N]")?.as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(usage("nothing was deleted").next("leave out --fresh; symbolon import FILE --undo puts keys back")),
     }

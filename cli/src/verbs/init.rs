@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::confirmation::{self, Signing};
 use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::session;
@@ -252,7 +252,7 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
         look: format!("symbolon init check {}", path.display()),
         named: format!("symbolon init sign {} --hash HASH", path.display()),
     };
-    agree::agreed(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
+    confirmation::agreed(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
     draft.sign(&identity)?;
     replace_file(path, &draft.encode(), Readers::All)?;
     if let (Some(name), Some(identity)) = (save, &settings.identity) {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use symbolon_accounts::lease::{Holder, Id, LeaseSession, New, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, Database, database, find};
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::output::{Record, counted, printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -15,8 +15,8 @@ use symbolon_cli_common::session::connect_for_long;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
+use symbolon_gateway::lease_admin::{self, Listed};
 use symbolon_gateway::limits::{TTL_S_MAX, TTL_S_MIN};
-use symbolon_gateway::operate::{self, Listed};
 use symbolon_gateway::records::{Cluster, failed, told};
 use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
 use symbolon_run::lease_tls::{to_pem, unverified_warning};
@@ -197,7 +197,7 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
         ));
     }
     if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
-        agree::to("Make it?")?;
+        confirmation::to("Make it?")?;
     }
     records::write(cluster, &path, &role, None).await.map_err(failed)?;
     say(&format!(
@@ -340,13 +340,13 @@ async fn fetch_leases(
     };
     let answers = while_waiting(
         "asking the gateways",
-        join_all(names.iter().map(|name| operate::list(client, name))),
+        join_all(names.iter().map(|name| lease_admin::list(client, name))),
     )
     .await;
     let (mut all, mut failures) = (Vec::new(), Vec::new());
     for (name, answer) in names.into_iter().zip(answers) {
         match answer {
-            Ok(operate::Listing { trouble: Some(reason), .. }) if !as_last_seen => failures.push(
+            Ok(lease_admin::Listing { trouble: Some(reason), .. }) if !as_last_seen => failures.push(
                 Error::new(Code::Local, format!("no lease of {name} can be ended now"))
                     .because(reason)
                     .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove prevent renewals"),
@@ -434,7 +434,7 @@ async fn revoke(client: &Client, selector: &str) -> Result<(), Error> {
     }
     outcome = Ok(());
     for (database, lease) in leases {
-        match while_waiting("ending its sessions", operate::revoke(client, &database, &lease)).await {
+        match while_waiting("ending its sessions", lease_admin::revoke(client, &database, &lease)).await {
             Ok(()) => say(&printable(&format!(
                 "lease {} of {} has ended, with its sessions",
                 lease.id, lease.holder

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::agree::{self, Signing};
+use symbolon_cli_common::confirmation::{self, Signing};
 use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::output::{Record, grouped, printable, say};
 use symbolon_cli_common::progress::{Steps, while_waiting};
@@ -20,7 +20,7 @@ use symbolon_wire::{Code, Message, v1};
 use super::command::fingerprints;
 use super::node_checks::{self, CORRECT_ADDRESS_HINT, check_feature_level};
 use super::status::Answer;
-use super::{audit_saved, init, unseal_keys};
+use super::{audit_saved_logs, init, unseal_keys};
 use crate::genesis::Draft;
 
 /// The interval at which the nodes are polled for their progress.
@@ -157,7 +157,7 @@ async fn propose(
             .next("give --save FILE, then the others run symbolon node sign FILE"));
     }
     if !args.yes {
-        agree::to(&format!("Reads and writes pause for about 2 s. {question}"))?;
+        confirmation::to(&format!("Reads and writes pause for about 2 s. {question}"))?;
     }
     change.draft.sign(&identity)?;
     match &args.save {
@@ -400,7 +400,7 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     for warning in warnings {
         say(&format!("warning: {warning}"));
     }
-    agree::agreed(&signing, hash, settings, || Ok(()))?;
+    confirmation::agreed(&signing, hash, settings, || Ok(()))?;
     change.draft.sign(&identity)?;
     if change.missing() > 0 {
         return change.save(path);
@@ -415,7 +415,7 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
         let answers = while_waiting("asking every node", client.status()).await;
         for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
             match answer {
-                Ok(_) => audit_saved::save(client, *node, settings).await?,
+                Ok(_) => audit_saved_logs::save(client, *node, settings).await?,
                 Err(_) => say(&format!(
                     "note: the audit log of node {node} cannot be saved, because that node does not answer; keep its backups"
                 )),

@@ -1,7 +1,7 @@
 //! `node accept-roster`: accepts an older roster, after the cluster was restored from backups that predate a change of
 //! nodes.
 
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::session::{endpoint, roster_file, roster_rollback};
@@ -22,7 +22,7 @@ pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> 
         describe(shown.newest())
     ));
     if !yes {
-        agree::to("Accept?")?;
+        confirmation::to("Accept?")?;
     }
     replace_file(&roster_file(settings, &endpoint), &shown.encoded(), Readers::Owner)?;
     settings

@@ -18,7 +18,7 @@ use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::session::connect_for_long;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::times::{now_ms, show_ms};
-use symbolon_cli_common::{agree, passphrase};
+use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -318,7 +318,7 @@ async fn install(
         );
     }
     if !yes {
-        agree::to(&format!(
+        confirmation::to(&format!(
             "Send a first message, write {}, and start it?",
             systemd.path(&unit).display()
         ))?;

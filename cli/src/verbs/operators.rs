@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::limits::RECOVERY_TIMEOUT;
 use symbolon_cli_common::output::{Record, say};
@@ -226,7 +226,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Se
     let mut answers = while_waiting("asking every node", client.status()).await;
     check_unreachable(&[node], &answers)?;
     if !saving.is_saved() && std::io::stdin().is_terminal() {
-        agree::to(&format!(
+        confirmation::to(&format!(
             "Node {node} can never come back after this. If it may return: symbolon operator override {node}. If another one takes its \
              place: symbolon node replace {node}. Give it up?"
         ))?;

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
@@ -88,7 +88,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 say(&warning);
                 // Scripts are not asked: whoever runs one has reviewed it before.
                 if std::io::stdin().is_terminal() && !apply.dry_run && !apply.saving.is_saved() {
-                    agree::to("Apply them anyway?")?;
+                    confirmation::to("Apply them anyway?")?;
                 }
             }
             if apply.dry_run {

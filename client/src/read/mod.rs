@@ -13,9 +13,9 @@
 //! of them give the same key, or none does. If too few nodes have such fragments, it asks for repaired ones that no commitment
 //! proves, and tries every t.
 
+mod decrypt;
 #[cfg(feature = "evidence")]
 mod evidence;
-mod opening;
 mod rounds;
 
 #[cfg(feature = "evidence")]

@@ -1,15 +1,15 @@
 //! One round of a read: which node to ask when, which answers to keep, when to stop.
 
-use super::opening::Step;
+use super::decrypt::Step;
 use super::{ReadOperation, Requests, RoundResult, Target};
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
+use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
 use crate::limits::REPORT_WITHIN;
 use crate::node::{Failure, Node};
 use crate::query::encode;
 use crate::reply::{Reply, SentRequest, divergence, outvoted};
 use crate::round::{Agreement, Event, Round, agreement_of};
-use crate::verdict::{AttemptSummary, error_from_failures, refusal};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_wire::{Code, v1};

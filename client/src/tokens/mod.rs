@@ -4,9 +4,9 @@
 
 mod command;
 mod github;
-mod given;
+mod injected;
 
-pub use given::folder;
+pub use injected::folder;
 
 use std::fmt;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub const VARIABLES: [&str; 4] = [
     github::URL_VARIABLE,
     github::TOKEN_VARIABLE,
     command::COMMAND_VARIABLE,
-    given::FOLDER_VARIABLE,
+    injected::FOLDER_VARIABLE,
 ];
 
 /// Returns whether this environment variable gives access to an OIDC token.
@@ -70,7 +70,7 @@ pub const VARIABLES: [&str; 4] = [
 pub fn is_variable(name: &str) -> bool {
     VARIABLES.contains(&name)
         || name
-            .strip_prefix(given::VARIABLE_PREFIX)
+            .strip_prefix(injected::VARIABLE_PREFIX)
             .is_some_and(|node| node.parse::<u16>().is_ok())
 }
 
@@ -92,11 +92,11 @@ pub fn of_this_job() -> Option<Arc<dyn Tokens>> {
     if let Some(line) = variable(command::COMMAND_VARIABLE) {
         return Some(Arc::new(command::Command::new(line)));
     }
-    if variable(&format!("{}1", given::VARIABLE_PREFIX)).is_some() {
-        return Some(Arc::new(given::Variables));
+    if variable(&format!("{}1", injected::VARIABLE_PREFIX)).is_some() {
+        return Some(Arc::new(injected::Variables));
     }
-    if let Some(folder) = given::folder() {
-        return Some(Arc::new(given::Files::new(folder)));
+    if let Some(folder) = injected::folder() {
+        return Some(Arc::new(injected::Files::new(folder)));
     }
     let github = variable(github::URL_VARIABLE).zip(variable(github::TOKEN_VARIABLE));
     github.map(|(url, token)| Arc::new(github::Github::new(url, &token)) as Arc<dyn Tokens>)

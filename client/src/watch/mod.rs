@@ -2,15 +2,15 @@
 //! asks each node for changes after its last answer, and the node answers when there are some. [`tally`] merges the
 //! answers.
 
-mod question;
+mod requests;
 mod tally;
 
 use crate::client::{Client, Inner};
 use crate::error::Error;
+use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
 use crate::limits::{WATCH_BACKLOG_MAX, WATCH_DOUBT, WATCH_REST, WATCH_STALLED_AFTER, WATCH_WAIT};
 use crate::node::{Failure, Node};
-use crate::verdict::{AttemptSummary, error_from_failures, refusal};
-use question::{poll, request, target};
+use requests::{poll, request, target};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_wire::change::{ChangeKind, Target};

@@ -16,8 +16,8 @@ mod postgres;
 pub mod program;
 pub mod records;
 mod redis;
+pub mod rotation;
 pub mod server;
-pub mod turn;
 
 pub use mysql::{Grant, UnknownSyntax, parse_grant};
 

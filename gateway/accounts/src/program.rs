@@ -22,7 +22,7 @@ use crate::password::Password;
 use crate::records::{
     By, Call, Failed, Records, Rotation, contention_error, rotation, rotation_path, secret, text, write,
 };
-use crate::turn::{Outcome, RotationRequest, Step};
+use crate::rotation::{Outcome, RotationRequest, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum size of a value that a program may print, in bytes.

@@ -2,8 +2,8 @@
 
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::Failed;
+use symbolon_accounts::rotation::Outcome;
 use symbolon_accounts::server::log_in;
-use symbolon_accounts::turn::Outcome;
 
 use crate::live::{Live, Mysql};
 use crate::turns::{NOW, PATH, WHEN_DUE, World};

@@ -5,8 +5,8 @@ use symbolon_accounts::login::Login;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{DATABASES, Database, Failed};
+use symbolon_accounts::rotation::{Outcome, RotationRequest, add, run};
 use symbolon_accounts::server::log_in;
-use symbolon_accounts::turn::{Outcome, RotationRequest, add, run};
 
 use crate::server::Server;
 use crate::turns::{MONTH_S, NOW, PATH, WHEN_DUE, World};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::Failed;
-use symbolon_accounts::turn::{Outcome, RotationRequest, Step, add_program, run};
+use symbolon_accounts::rotation::{Outcome, RotationRequest, Step, add_program, run};
 use tempfile::TempDir;
 
 use crate::memory::Memory;

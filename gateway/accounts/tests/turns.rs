@@ -8,8 +8,8 @@ use symbolon_accounts::login::Login;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{By, DATABASES, Database, Failed};
+use symbolon_accounts::rotation::{Outcome, RotationRequest, Step, add, run};
 use symbolon_accounts::server::log_in;
-use symbolon_accounts::turn::{Outcome, RotationRequest, Step, add, run};
 
 use crate::live::{Live, Session};
 use crate::memory::Memory;

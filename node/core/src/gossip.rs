@@ -4,9 +4,9 @@
 use crate::clock_readings::is_reading_of;
 use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, pass_on};
 use crate::member::{Member, Standing};
+use crate::snapshot_signatures;
 use crate::submit;
 use crate::unseal_keys;
-use crate::vouched;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let announcements = own.chain(newest).collect();
     let (heads, mut boots) = pass_on(announcements);
     let snapshots = member.snapshots.lock().all();
-    for signer in vouched::signers(member, &snapshots) {
+    for signer in snapshot_signatures::signers(member, &snapshots) {
         if boots.len() < BOOTS_MAX && !boots.contains(&signer) {
             boots.push(signer);
         }

@@ -1,14 +1,14 @@
 //! The state that all tasks of a running node share: the roster, this boot's keys, the store, and the serving state.
 
-use crate::after_boot::WAITING_FOR_BOOT_KEYS;
 use crate::anchor::Anchor;
 use crate::audit::NodeAudit;
+use crate::boot_admission::WAITING_FOR_BOOT_KEYS;
 use crate::changes::Changes;
-use crate::copies::DuplicateProcesses;
 use crate::cosign::AuditWitnessState;
+use crate::duplicate_processes::DuplicateProcesses;
 use crate::evidence::{Boots, VerifiedBootStatement};
 use crate::fences::Fences;
-use crate::holdings::Holdings;
+use crate::fragment_inventory::Holdings;
 use crate::host::Host;
 use crate::issuer_keys::IssuerKeyFetcher;
 use crate::machine::{PublishedHandle, ViewAdapter};
@@ -230,7 +230,7 @@ pub struct Member {
     /// The number of waiting watches, by client key.
     pub(crate) watchers: Arc<Watchers>,
     /// The clients that wait for permission changes or for approvals.
-    pub(crate) rights: crate::rights::Rights,
+    pub(crate) rights: crate::permission_events::Rights,
     /// Fetches the signing keys of OIDC issuers.
     pub(crate) key_fetcher: IssuerKeyFetcher,
     /// Clients that recently connected with an outdated build.

@@ -1,12 +1,12 @@
 //! Requests from other nodes. A node introduces itself on each of its connections with its boot statement. From then on
 //! this node answers it, until a newer boot replaces that one.
 
-use crate::after_boot;
+use crate::boot_admission;
 use crate::cosign;
 use crate::evidence::VerifiedBootStatement;
 use crate::gossip;
-use crate::helping;
 use crate::member::{Member, count, error};
+use crate::repair_helper;
 use crate::submit;
 use crate::succession::check_boot;
 use crate::unseal_keys;
@@ -77,16 +77,16 @@ pub fn introduced(
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
     let too_old = boot.feature_level < levels::LOST_NODES && !member.shown.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
-        Some(after_boot::refusal(format!(
+        Some(boot_admission::refusal(format!(
             "operators declared node {node} lost: it takes no part any more"
         )))
     } else if too_old {
         tracing::warn!(node, "a node's build is too old for this cluster: upgrade it");
-        Some(after_boot::refusal(format!(
+        Some(boot_admission::refusal(format!(
             "the build of node {node} is too old: upgrade it"
         )))
     } else {
-        newer.map(after_boot::replaced)
+        newer.map(boot_admission::replaced)
     };
     if let Some(refusal) = refusal {
         return Err(IntroductionError::Told(refusal));
@@ -104,13 +104,13 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
     // While this guard is held, this node does not report its log position to a newer boot of that node.
     let fence_guard = match member.fences.pass(node, &BootId::of(statement)).await {
         Ok(fence_guard) => fence_guard,
-        Err(newer) => return Some(after_boot::replaced(*newer)),
+        Err(newer) => return Some(boot_admission::replaced(*newer)),
     };
     let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
     let result = match request {
         Ok(Some(peer_request::Kind::Admission(question))) => {
             drop(fence_guard);
-            after_boot::answer(member, node, statement, question.last).await
+            boot_admission::answer(member, node, statement, question.last).await
         }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
             if member.standing().ended().is_some() || member.heads.lock().is_outvoted(node) {
@@ -142,12 +142,12 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
         },
         Ok(Some(peer_request::Kind::Repair(repair))) => {
             drop(fence_guard);
-            match helping::repair(member, node, repair).await {
+            match repair_helper::repair(member, node, repair).await {
                 Ok((repaired, parts)) => return Some(with_secret(peer_response::Result::Repaired(repaired), &parts)),
                 Err(refused) => peer_response::Result::Error(refused),
             }
         }
-        Ok(Some(peer_request::Kind::MaskKey(question))) => match helping::mask_key(member, node, &question) {
+        Ok(Some(peer_request::Kind::MaskKey(question))) => match repair_helper::mask_key(member, node, &question) {
             Ok(key) => return Some(with_secret(peer_response::Result::MaskKey(v1::MaskKey {}), &key)),
             Err(refused) => peer_response::Result::Error(refused),
         },

@@ -1,9 +1,9 @@
 //! Repairs this node's lost fragments with the help of t other nodes (docs/specs/repair.md).
 
 use crate::fragments::FragmentEvent;
-use crate::helping::named;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
+use crate::repair_helper::named;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

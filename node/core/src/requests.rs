@@ -1,7 +1,7 @@
 //! Client requests: each is parsed and dispatched to the module that answers it.
 
-use crate::after_boot;
 use crate::answers::Answering;
+use crate::boot_admission;
 use crate::gossip;
 use crate::member::{Member, count, error, unknown_key};
 use crate::message_memory::{LargeReply, Room};
@@ -189,7 +189,7 @@ async fn dispatch(answering: &Answering<'_>, kind: request::Kind) -> Result<resp
         request::Kind::SuccessorSigned(signed) => succession::sign_for(member, signed)
             .await
             .map(response::Result::Reported),
-        request::Kind::GoOn(command) => after_boot::go_on(member, command).await,
+        request::Kind::GoOn(command) => boot_admission::go_on(member, command).await,
         request::Kind::Resolve(resolve) => answering.resolve(resolve).await,
         request::Kind::Status(_) => answering.status(),
         request::Kind::Audit(audit) => answering.audit(audit).await,

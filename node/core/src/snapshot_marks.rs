@@ -4,8 +4,8 @@
 use crate::evidence::claim;
 use crate::gossip::broadcast;
 use crate::member::{Member, Standing};
+use crate::snapshot_signatures;
 use crate::submit;
-use crate::vouched;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -121,7 +121,7 @@ pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
             let signature_count = member.snapshots.lock().evidence(&claim(meta)).signatures.len();
             if meta.index > adopted && signature_count >= usize::from(member.roster.threshold) {
                 let adopting = async {
-                    vouched::keep(&member, &claim(meta)).await?;
+                    snapshot_signatures::keep(&member, &claim(meta)).await?;
                     member.consensus.adopt_mark().await
                 };
                 match adopting.await {

@@ -1,20 +1,21 @@
 //! Startup of a member: builds it from the parts that the process passes in, and joins it to the cluster.
 
-use crate::after_boot;
 use crate::anchor::Anchor;
 use crate::archive::{self, Archive, ArchiveError};
 use crate::audit::{AuditMode, NodeAudit};
-use crate::copies::DuplicateProcesses;
+use crate::boot_admission;
 use crate::cosign::{self, AuditWitnessState};
+use crate::duplicate_processes::DuplicateProcesses;
 use crate::evidence::{Boots, Guard};
 use crate::fences::Fences;
+use crate::fragment_inventory::{self, Holdings};
 use crate::fragments::{self, Dealt, FragmentEvent};
 use crate::full_disk;
 use crate::gossip;
-use crate::holdings::{self, Holdings};
 use crate::host::Host;
 use crate::issuer_keys::{self, IssuerKeyFetcher, Platforms};
 
+use crate::audit_self_check;
 use crate::clock_readings;
 use crate::feature_level;
 use crate::machine::{NodeMachine, ViewAdapter, empty_published_state};
@@ -22,15 +23,14 @@ use crate::member::{Boot, Counters, Member, Standing};
 use crate::message_memory::MemoryBudgets;
 use crate::old_clients::OldClients;
 use crate::operator_actions::{self, PendingAuditEntries};
-use crate::own_log;
 use crate::peers::{Peers, RaftTransport, SilenceFlag, number};
 use crate::rate_limits;
 use crate::release::{self, Releases};
 use crate::snapshot_marks;
+use crate::snapshot_signatures;
 use crate::succession::{self, Handover};
 use crate::tasks::Tasks;
 use crate::unseal_keys::{self, UnsealKeys};
-use crate::vouched;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -267,7 +267,7 @@ impl Member {
             machine = machine.with_changes(legacy.changes);
         }
         let changes = machine.changes();
-        vouched::load(&store, (&roster, checks.as_ref()), &boots_seen, &snapshots)?;
+        snapshot_signatures::load(&store, (&roster, checks.as_ref()), &boots_seen, &snapshots)?;
         let guard = Guard {
             roster: Arc::clone(&roster),
             node,
@@ -380,7 +380,7 @@ impl Member {
         let (fragment_events, event_receiver) = mpsc::unbounded_channel();
         tasks.spawn(handle_effects(member(), effect_receiver, fragment_events.clone()));
         tasks.spawn(fragments::work(member(), event_receiver));
-        tasks.spawn(holdings::compare(member(), fragment_events));
+        tasks.spawn(fragment_inventory::compare(member(), fragment_events));
         tasks.spawn(release::work(member(), decision_queue));
         tasks.spawn(full_disk::watch(member()));
         tasks.spawn(operator_actions::work(member(), audit_queue));
@@ -396,7 +396,7 @@ impl Member {
         tasks.spawn(archive::work(member()));
         tasks.spawn(issuer_keys::work(member()));
         tasks.spawn(unseal_keys::work(member()));
-        tasks.spawn(own_log::check(member()));
+        tasks.spawn(audit_self_check::check(member()));
         tasks.spawn(monitor_health(member()));
     }
 
@@ -414,7 +414,7 @@ impl Member {
             () = ended(self) => Err(StartError::Ended),
             reason = succession::watch(self) => Err(reason),
             result = join(self) => result,
-            result = after_boot::watch(self, replaced_by) => result,
+            result = boot_admission::watch(self, replaced_by) => result,
         }
     }
 
@@ -428,7 +428,7 @@ impl Member {
 async fn join(member: &Arc<Member>) -> Result<(), StartError> {
     match member.bars {
         Some(bars) => member.consensus.admit(bars).await?,
-        None => after_boot::run(member).await?,
+        None => boot_admission::run(member).await?,
     }
     let voters = member.roster.indices().into_iter();
     let voters = voters.map(|node| member.seat(node)).collect();
@@ -491,7 +491,7 @@ async fn handle_effects(
                 Ok(()) => {
                     // The state was replaced, and this node may lack fragments of some of its versions.
                     member.holdings.request_recount();
-                    after_boot::retire_if_superseded(&member);
+                    boot_admission::retire_if_superseded(&member);
                     disconnect_lost_nodes(&member).await;
                     continue;
                 }
@@ -523,7 +523,7 @@ async fn handle_effects(
                     feature_level::raise(&member).await;
                 }
                 if node == member.node {
-                    after_boot::retire_if_superseded(&member);
+                    boot_admission::retire_if_superseded(&member);
                 }
             }
             Effect::Destroyed { secret, version } => {

@@ -18,16 +18,16 @@ mod audit;
 pub mod backup;
 pub mod barrier;
 mod engine;
-mod kept_state;
+mod frozen_state;
 mod keys;
 pub mod limits;
 mod local;
 mod memory;
 mod options;
-mod recent;
 mod rocks;
 mod sabotage;
 mod staging;
+mod state_cache;
 mod store;
 mod view;
 

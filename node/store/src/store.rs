@@ -15,14 +15,14 @@ use symbolon_consensus::{
 use crate::audit::AuditLog;
 use crate::barrier::Barrier;
 use crate::engine::{Engine, MemoryUsage, Op, Read, Space};
-use crate::kept_state::FrozenState;
+use crate::frozen_state::FrozenState;
 use crate::keys;
 use crate::local::{Local, LocalCache};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::options::Options;
-use crate::recent::StateCache;
 use crate::rocks::RocksEngine;
 use crate::staging::{StagedState, clear_generation};
+use crate::state_cache::StateCache;
 use crate::view::{RecordReader, join_named};
 
 pub use crate::view::StoreView;

@@ -8,7 +8,7 @@ use symbolon_consensus::{Record, StoreFault, View};
 use crate::barrier::Barrier;
 use crate::engine::{Pair, Read, Space};
 use crate::keys;
-use crate::recent::AsOf;
+use crate::state_cache::AsOf;
 
 /// How many names are read in one batch while a parent is listed.
 const NAMES_PER_READ: usize = 1024;

@@ -1,10 +1,10 @@
 //! A small HTTPS client that fetches documents such as an OIDC issuer's keys or a token. It guards against SSRF: a name
 //! that resolves to this machine or to a private network is rejected unless the caller allows that, and one that
-//! resolves to a cloud's metadata service is always rejected. For servers, [`places`] limits the number of connections.
+//! resolves to a cloud's metadata service is always rejected. For servers, [`slots`] limits the number of connections.
 #![forbid(unsafe_code)]
 
 pub mod address;
-pub mod places;
+pub mod slots;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

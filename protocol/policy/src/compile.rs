@@ -16,6 +16,7 @@ use cedar_policy::{
 use cedar_policy_core::ast::Expr;
 use miette::Diagnostic;
 
+use crate::attributes::AttributeSet;
 use crate::decision::{Effect, PolicyRef};
 use crate::digest::FieldHash;
 use crate::error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
@@ -23,8 +24,7 @@ use crate::limits::{
     POLICIES_MAX, POLICY_ID_BYTES_MAX, POLICY_NOTE_BYTES_MAX, RISK_MAX, SET_BYTES_MAX, SOURCE_BYTES_MAX,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
-use crate::needs::AttributeSet;
-use crate::place::{LineIndex, SourcePosition};
+use crate::position::{LineIndex, SourcePosition};
 use crate::request::{Action, check_path, is_valid_name};
 use crate::scan::{ScanError, Statement, is_deceptive, statements};
 use crate::schema::{EntityKind, Vocabulary};

@@ -6,7 +6,7 @@ use crate::limits::{
     DEPTH_MAX, NESTING_MAX, POLICIES_MAX, POLICY_ID_BYTES_MAX, POLICY_NOTE_BYTES_MAX, SET_BYTES_MAX, SOURCE_BYTES_MAX,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX,
 };
-use crate::place::SourcePosition;
+use crate::position::SourcePosition;
 use crate::request::PathDefect;
 
 /// Why sources cannot be compiled to a policy set.

@@ -21,7 +21,7 @@ use cedar_policy_core::entities::{Entities, NoEntitiesSchema, TCComputation, err
 use cedar_policy_core::evaluator::{EvaluationError, Evaluator};
 use cedar_policy_core::extensions::Extensions;
 
-use crate::needs::{Attribute, AttributeSet};
+use crate::attributes::{Attribute, AttributeSet};
 use crate::request::{Action, Local, Request, Resource};
 use crate::schema::{EntityKind, action_uid};
 

@@ -39,6 +39,8 @@
 //! This crate does no IO and reads no clock.
 #![forbid(unsafe_code)]
 
+mod access_review;
+mod attributes;
 mod claims;
 mod compile;
 mod decision;
@@ -47,18 +49,16 @@ mod error;
 mod evaluate;
 mod index;
 pub mod limits;
-mod needs;
-mod outlook;
-mod place;
+mod position;
 mod request;
 mod scan;
 mod schema;
 mod set;
 
+pub use access_review::Rule;
 pub use decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 pub use error::{CompileError, LiteralDefect, Problem, Problems, SourceNameDefect};
-pub use outlook::Rule;
-pub use place::SourcePosition;
+pub use position::SourcePosition;
 pub use request::{
     Action, Approving, Context, InputDefect, Local, PathDefect, Principal, PrincipalKind, Request, Resource, Rights,
 };

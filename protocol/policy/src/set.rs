@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cedar_policy::{Policy, ResourceConstraint};
 
+use crate::attributes::{Attribute, AttributeSet};
 use crate::claims::{describe_claim_mismatch, describe_expiry};
 use crate::compile::{CheckedPolicy, CheckedSources, check, check_and_sort_sources};
 use crate::decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
@@ -13,8 +14,7 @@ use crate::error::CompileError;
 use crate::evaluate::{BuildError, PreparedRequest};
 use crate::index::{Index, PolicyNumber};
 use crate::limits::{NEAREST_MAX, NEAREST_SCAN_MAX};
-use crate::needs::{Attribute, AttributeSet};
-use crate::place::SourcePosition;
+use crate::position::SourcePosition;
 use crate::request::{Action, InputDefect, PrincipalKind, Request};
 use crate::schema::{EntityKind, Vocabulary};
 

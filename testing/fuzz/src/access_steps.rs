@@ -3,7 +3,7 @@
 use arbitrary::Arbitrary;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use crate::stage::Base;
+use crate::fixture::Base;
 use crate::steps::{PATHS, Time, copy, person, pick};
 
 /// The payload of such a command. Small numbers choose among the principals, paths and nodes.

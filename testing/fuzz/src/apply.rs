@@ -8,7 +8,7 @@ use symbolon_state::{Applied, Clock, Entry, Fault, Kind, Machine, Records, View,
 use symbolon_wire::Code;
 use symbolon_wire::command::ParsedCommand;
 
-use crate::stage::{Base, Lenient, base, chain};
+use crate::fixture::{Base, Lenient, base, chain};
 use crate::steps::{Step, steps};
 
 /// Maximum number of entries in one input.

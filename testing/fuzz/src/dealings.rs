@@ -13,7 +13,7 @@ use symbolon_crypto::sealing::{
 use symbolon_crypto::secret::Secret;
 use symbolon_wire::{Message, v1};
 
-use crate::stage::base;
+use crate::fixture::base;
 
 /// The public half of a dealing, as in a put.
 pub(crate) fn dealing(data: &[u8]) {

@@ -15,7 +15,7 @@ use symbolon_wire::framed::write_framed;
 use symbolon_wire::{Message, audit, v1};
 use tempfile::TempDir;
 
-use crate::stage::{PATH, rng, world};
+use crate::fixture::{PATH, rng, world};
 
 /// The node that wrote the log: its place in the roster, and its number.
 const NODE: (usize, u16) = (1, 2);

@@ -8,7 +8,7 @@ use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::{Message, v1};
 
-use crate::stage::{Lenient, base};
+use crate::fixture::{Lenient, base};
 
 /// Chain value of this node at an index, for the target's own history.
 fn own_chain(index: u64) -> Option<[u8; 32]> {

@@ -3,7 +3,7 @@
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::tls::{CERTIFICATE_BYTES_MAX, Leaf};
 
-use crate::stage::{Lenient, base};
+use crate::fixture::{Lenient, base};
 
 /// A certificate: only its key counts, and the issuer if it is a node's.
 pub(crate) fn certificate(data: &[u8]) {

@@ -13,6 +13,7 @@ mod access_steps;
 pub mod apply;
 mod dealings;
 mod files;
+mod fixture;
 mod frames;
 mod gossip;
 mod keys;
@@ -22,11 +23,10 @@ mod peers;
 pub mod release;
 mod rosters;
 mod services;
-mod stage;
 mod steps;
 mod texts;
 
-pub use stage::seeds;
+pub use fixture::seeds;
 
 /// One target: takes any bytes.
 pub type Target = fn(&[u8]);

@@ -7,7 +7,7 @@ use symbolon_crypto::checkpoint::Checkpoint;
 use symbolon_crypto::merkle::{Frontier, Tree, inclusion_root, leaf_hash, verify_consistency, verify_inclusion};
 use symbolon_crypto::sign::{Ed25519SigningKey, Ed25519VerifyingKey};
 
-use crate::stage::{Lenient, ORIGIN, base, rng};
+use crate::fixture::{Lenient, ORIGIN, base, rng};
 
 static LOG_KEY: LazyLock<Ed25519VerifyingKey> =
     LazyLock::new(|| Ed25519SigningKey::generate(&mut rng(5)).verifying_key());

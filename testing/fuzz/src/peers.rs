@@ -12,7 +12,7 @@ use symbolon_custody::witness::{Answer, CosignatureCollector, Cosigner, Memory, 
 use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::{Message, audit, frame, v1};
 
-use crate::stage::{Lenient, base, rng, wait};
+use crate::fixture::{Lenient, base, rng, wait};
 
 /// Highest term that the booted node believes.
 const TERM_MAX: u64 = 1_000;

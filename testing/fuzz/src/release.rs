@@ -22,7 +22,7 @@ use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Message, audit};
 
-use crate::stage::{PATH, POLICIES, wait, world};
+use crate::fixture::{PATH, POLICIES, wait, world};
 use crate::steps::steps;
 
 /// Maximum number of steps in one input.

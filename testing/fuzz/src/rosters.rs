@@ -9,7 +9,7 @@ use symbolon_wire::limits::ROSTER_BYTES_MAX;
 use symbolon_wire::roster::{Roster, RosterDraft};
 use symbolon_wire::{Message, v1};
 
-use crate::stage::{Lenient, base};
+use crate::fixture::{Lenient, base};
 
 /// A genesis roster and a draft. A signature counts as valid if its first byte is even.
 pub(crate) fn roster(data: &[u8]) {

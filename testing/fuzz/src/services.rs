@@ -10,7 +10,7 @@ use symbolon_logins::token::Token;
 use symbolon_proxy::mask::{Mask, Masked};
 use symbolon_wire::rosters::Rosters;
 
-use crate::stage::base;
+use crate::fixture::base;
 
 /// Takes a JWT, or lines of JSON: its header, its claims, and a key set. No key verifies a token that nobody has signed.
 pub(crate) fn jwt(data: &[u8]) {

@@ -11,7 +11,7 @@ use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::access_steps::AccessOrder;
-use crate::stage::{Base, PATH, Principal, chain};
+use crate::fixture::{Base, PATH, Principal, chain};
 
 /// One entry.
 #[derive(Arbitrary, Debug, Clone)]
@@ -147,7 +147,7 @@ pub(crate) enum Bend {
 pub(crate) const PATHS: [&str; 5] = [PATH, "prod/stripe", "prod/stripe/key/deeper", "a", "a/../b"];
 
 const SETS: [&str; 4] = [
-    crate::stage::POLICIES,
+    crate::fixture::POLICIES,
     "",
     "@id(\"one\") permit(principal == Agent::\"spiffe://test/first\", action, resource);",
     "this is no policy",
@@ -325,7 +325,7 @@ pub(crate) fn person(base: &Base, at: u8) -> &Principal {
     base.principals.get(at).expect("a place in the list")
 }
 
-/// A signature that [`crate::stage::Lenient`] accepts, or not.
+/// A signature that [`crate::fixture::Lenient`] accepts, or not.
 fn signature(right: bool) -> Bytes {
     copy(&[u8::from(!right); 64])
 }
@@ -450,7 +450,7 @@ fn command(base: &Base, author: u8, nonce: u8, expires: &Time, signatures: &Sign
 /// Random inputs of several lengths for the structured targets, whose format only the fuzzer learns.
 pub(crate) fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     use rand_core::Rng;
-    let mut rng = crate::stage::rng(3);
+    let mut rng = crate::fixture::rng(3);
     let mut seeds = Vec::new();
     for name in ["apply", "release", "proof"] {
         for length in [40, 120, 400, 900] {

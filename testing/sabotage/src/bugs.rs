@@ -80,8 +80,8 @@ bugs! {
     VoucherOfSeveralReaders "voucher-of-several-readers" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
         Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
     "A voucher never becomes too old."
-    VoucherOfAnyAge "voucher-of-any-age" at "gateway/src/answers.rs" breaks "a lease needs the nodes' consent"
-        Fails "gateway/src/answers.rs" "answers::tests::a_voucher_counts_for_a_minute";
+    VoucherOfAnyAge "voucher-of-any-age" at "gateway/src/handlers.rs" breaks "a lease needs the nodes' consent"
+        Fails "gateway/src/handlers.rs" "handlers::tests::a_voucher_counts_for_a_minute";
     "Any reader of a role may renew or end the lease of another."
     AnyHolderOfALease "any-holder-of-a-lease" at "gateway/accounts/src/lease/account.rs" breaks "a lease needs the nodes' consent"
         Fails "gateway/accounts/tests/leases.rs" "leases::only_its_holder_has_a_lease";
@@ -130,16 +130,16 @@ bugs! {
     OneMaskKey "one-mask-key" at "crypto/src/dealing/repair.rs" breaks "claim 1"
         Fails "crypto/tests/repair.rs" "repair::each_pair_of_helpers_has_a_key_of_its_own_for_each_repair";
     "A helper gives its mask key to any node."
-    MaskKeyForAnybody "mask-key-for-anybody" at "node/core/src/helping.rs" breaks "claim 1"
+    MaskKeyForAnybody "mask-key-for-anybody" at "node/core/src/repair_helper.rs" breaks "claim 1"
         Fails "testing/simulation/src/repairs.rs" "repairs::a_mask_key_is_for_the_helper_above_alone";
     "A node helps in a repair that names another boot of it."
-    AnyBootHelps "any-boot-helps" at "node/core/src/helping.rs" breaks "claim 9"
+    AnyBootHelps "any-boot-helps" at "node/core/src/repair_helper.rs" breaks "claim 9"
         Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
     "A helper gives its part of any dealing at hand, whichever is meant and whether it can be read."
-    AnyDealingRepaired "any-dealing-repaired" at "node/core/src/helping.rs" breaks "claim 1"
+    AnyDealingRepaired "any-dealing-repaired" at "node/core/src/repair_helper.rs" breaks "claim 1"
         Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
     "A helper makes its part from an unproven fragment, though a proven one is asked for."
-    UnprovenParts "unproven-parts" at "node/core/src/helping.rs" breaks "claim 6"
+    UnprovenParts "unproven-parts" at "node/core/src/repair_helper.rs" breaks "claim 6"
         Fails "testing/simulation/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
     "A client deals blinding numbers on no polynomial, as older builds do."
     OldDealer "old-dealer" at "crypto/src/dealing/deal.rs" breaks "lost fragments come back proven"
@@ -242,7 +242,7 @@ bugs! {
     RosterOfTheProcess "roster-of-the-process" at "node/state/src/rosters.rs" breaks "all nodes apply an entry alike"
         Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
     "A node does not tell a booted one which boots of the others are the newest."
-    FencesNotHandedOn "fences-not-handed-on" at "node/core/src/after_boot.rs" breaks "no seat counts twice"
+    FencesNotHandedOn "fences-not-handed-on" at "node/core/src/boot_admission.rs" breaks "no seat counts twice"
         Fails "testing/simulation/src/repairs.rs" "repairs::who_answers_a_booted_node_names_the_newest_boots_of_the_others";
     "Two readings of one node count as two clocks."
     ReadingsCountAlone "readings-count-alone" at "node/state/src/machine.rs" breaks "claim 10"
@@ -402,10 +402,10 @@ bugs! {
         Fails "node/store/src/barrier.rs" "barrier::tests::a_sealed_value_opens_only_at_its_key";
 
     "A reader is given a record from memory that a commit has changed."
-    CommittedStaysKnown "committed-stays-known" at "node/store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
+    CommittedStaysKnown "committed-stays-known" at "node/store/src/state_cache.rs" breaks "reads and writes of one secret are linearizable"
         Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
     "A view of an earlier state keeps its records for views of the newest one."
-    OldViewsKeepRecords "old-views-keep-records" at "node/store/src/recent.rs" breaks "reads and writes of one secret are linearizable"
+    OldViewsKeepRecords "old-views-keep-records" at "node/store/src/state_cache.rs" breaks "reads and writes of one secret are linearizable"
         Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
 
     "A second snapshot is written to where the first one waits to come into force."
@@ -423,7 +423,7 @@ bugs! {
     FenceNotSynced "fence-not-synced" at "node/core/src/fences.rs" breaks "claim 13"
         Fails "testing/simulation/tests/fences.rs" "fences::a_raised_fence_survives_a_power_cut";
     "A second process of a node is answered although the first one answers."
-    CopyAnswered "copy-answered" at "node/core/src/copies.rs" breaks "a copied disk does not displace the original"
+    CopyAnswered "copy-answered" at "node/core/src/duplicate_processes.rs" breaks "a copied disk does not displace the original"
         Found "testing/cluster/tests/clone.rs" "clone::nodes_that_answer_a_copy_let_it_displace_the_original";
     "A fence rises while a frame of the older boot is worked on."
     FenceRisesAtOnce "fence-rises-at-once" at "node/core/src/fences.rs" breaks "claim 13"
@@ -437,7 +437,7 @@ bugs! {
     ReplyUnsigned "reply-unsigned" at "client/src/reply.rs" breaks "claim 6"
         Fails "client/tests/read.rs" "read::a_reply_for_another_client_is_refused_and_its_node_named";
     "A ciphertext is not compared with the record hash that t nodes vouch for."
-    BodyUnchecked "body-unchecked" at "client/src/read/opening.rs" breaks "claim 5"
+    BodyUnchecked "body-unchecked" at "client/src/read/decrypt.rs" breaks "claim 5"
         Fails "client/tests/read.rs" "read::a_wrong_body_is_named_and_another_node_gives_the_right_one";
     "A read asks for the latest version until the nodes happen to agree on it."
     ReadChasesLatest "read-chases-latest" at "client/src/read/rounds.rs" breaks "a busy secret can be read across regions"

@@ -3,12 +3,12 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::Cluster;
-use crate::dice::Dice;
 use crate::error::RunError;
 use crate::grants::Key;
 use crate::hardware::Hardware;
 use crate::history::EventKind;
 use crate::limits::{REQUEST_WITHIN, SETUP};
+use crate::rng::Dice;
 use crate::workload::{Level, Probe};
 use crate::world::{World, simulate};
 use bytes::Bytes;

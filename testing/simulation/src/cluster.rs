@@ -1,12 +1,12 @@
 //! The three machines: power on, power off.
 
 use crate::clock::Clock;
-use crate::dice::Dice;
+use crate::environment::Site;
 use crate::error::{BootError, RunError};
 use crate::hardware::Hardware;
 use crate::history::EventKind;
 use crate::limits::SYNC;
-use crate::site::Site;
+use crate::rng::Dice;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The faults of a run and their times, drawn from the seed before the run begins.
 
 use crate::cluster::Cluster;
-use crate::dice::Dice;
 use crate::history::EventKind;
 use crate::limits::{CLOCK_OFF_MS, NODES, SYNC};
 use crate::net::{Party, Rule};
+use crate::rng::Dice;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,15 +1,15 @@
 //! The machines that members run on, and how a member boots on one.
 
 use crate::clock::Clock;
-use crate::dice::Dice;
+use crate::environment::Site;
+use crate::equivocation;
 use crate::error::BootError;
-use crate::faces;
 use crate::history::{EventKind, Leaf};
 use crate::limits::{LOG_KEPT, MARK_BYTES, MARK_EVERY};
 use crate::observe;
-use crate::site::Site;
-use crate::watched::Watched;
-use crate::way::{Door, Way};
+use crate::recording_machine::Watched;
+use crate::rng::Dice;
+use crate::transport::{Door, Way};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ impl Hardware {
             serving: liar.serving.clone(),
             spoils: liar.spoils,
             silent: liar.silent,
-            faces: liar.two_faced.then(|| faces::make(self, site, &signer)),
+            faces: liar.two_faced.then(|| equivocation::make(self, site, &signer)),
         });
         let (deeds, done) = mpsc::unbounded_channel();
         let watched = Arc::clone(site);

@@ -29,31 +29,31 @@
 mod audited_writes;
 pub mod campaign;
 pub mod check;
+mod client_environment;
 mod clock;
 pub mod clocks;
 mod cluster;
-mod dice;
 pub mod distant;
+mod environment;
+mod equivocation;
 mod error;
-mod faces;
 pub mod faults;
 pub mod grants;
 mod hardware;
 pub mod history;
 pub mod limits;
-mod line;
 mod losses;
 pub mod malice;
 mod net;
 mod observe;
+mod recording_machine;
 #[cfg(test)]
 mod repairs;
+mod rng;
 pub mod run;
 pub mod schedule;
-mod site;
 pub mod succession;
-mod watched;
-mod way;
+mod transport;
 mod workload;
 mod world;
 

@@ -3,12 +3,12 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::{Cluster, SPARES};
-use crate::dice::Dice;
 use crate::faults::{self, Faults, Scheduled};
 use crate::grants::Key;
 use crate::history::{EventKind, trace};
 use crate::limits::HEALTH_WITHIN;
 use crate::net::{Party, Rule};
+use crate::rng::Dice;
 use crate::run::{Report, heal, lose_power, recover, work};
 use crate::workload::{Agent, Operator};
 use crate::world::World;

@@ -9,12 +9,12 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::Cluster;
+use crate::environment::Liar;
 use crate::error::RunError;
 use crate::history::{Answer, Event, EventKind};
 use crate::limits::SETUP;
 use crate::net::{Party, Rule};
 use crate::run::work;
-use crate::site::Liar;
 use crate::world::{World, simulate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -362,7 +362,7 @@ fn both_went_on(events: &[Event], honest: &BTreeSet<u16>, heard_ms: u64, end_ms:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::broken::applied;
+    use crate::check::fixtures::applied;
 
     fn timed(whats: Vec<(u64, EventKind)>) -> Vec<Event> {
         whats.into_iter().map(|(at_ms, what)| Event { at_ms, what }).collect()

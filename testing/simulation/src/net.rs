@@ -4,8 +4,8 @@
 //! run at one moment does not affect delivery.
 
 use crate::clock::Epoch;
-use crate::dice::Dice;
 use crate::limits::{DETOUR_MS, DETOUR_ONE_IN, LOST_MS, WAY_MS};
+use crate::rng::Dice;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

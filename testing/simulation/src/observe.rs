@@ -1,7 +1,7 @@
 //! Records what operators would see of a member: whether it serves, whom it blames, and the states that it signs.
 
+use crate::environment::Site;
 use crate::history::EventKind;
-use crate::site::Site;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

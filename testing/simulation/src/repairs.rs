@@ -1,9 +1,9 @@
 //! Lost fragments in a simulated cluster: what comes back, what helpers refuse, and who reads with what came back.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
 
+use crate::environment::Liar;
 use crate::grants::Key;
 use crate::net::{IncomingRequest, Party, Rule};
-use crate::site::Liar;
 use crate::workload::{Agent, Level};
 use crate::world::{World, simulate};
 use bytes::Bytes;

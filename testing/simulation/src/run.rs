@@ -6,6 +6,7 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::{Cluster, PrepareDisk};
+use crate::environment::Site;
 use crate::error::{BootError, RunError};
 use crate::faults;
 use crate::grants::{FOLDERS, Key};
@@ -13,7 +14,6 @@ use crate::hardware::{Hardware, note_audit};
 use crate::history::{Answer, Call, Event, EventKind, trace};
 use crate::limits::{HEALTH_WITHIN, LEADER_WITHIN, SYNC};
 use crate::losses;
-use crate::site::Site;
 use crate::workload::{Agent, Level, Operator};
 use crate::world::{World, simulate};
 use std::collections::BTreeMap;

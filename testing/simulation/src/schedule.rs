@@ -7,13 +7,13 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::Cluster;
-use crate::dice::Dice;
+use crate::environment::Site;
 use crate::error::RunError;
 use crate::grants::Key;
 use crate::history::{ChangeKind, Entry, Event, EventKind, Moment};
 use crate::limits::{REQUEST_WITHIN, SETUP};
 use crate::net::{Party, Rule};
-use crate::site::Site;
+use crate::rng::Dice;
 use crate::workload::{ChangeOutcome, Level, Probe};
 use crate::world::{World, simulate};
 use bytes::Bytes;

@@ -1,15 +1,15 @@
 //! Starts a new cluster for a run: roster, machines, operators, agents.
 
+use crate::client_environment::Surroundings;
 use crate::clock::Epoch;
 use crate::cluster::{Cluster, PrepareDisk};
-use crate::dice::Dice;
+use crate::environment::{Liar, Site};
 use crate::error::RunError;
 use crate::grants::{Grants, agent_name};
 use crate::history::Recorder;
 use crate::limits::{NODES, SETUP};
-use crate::line::Surroundings;
 use crate::net::Net;
-use crate::site::{Liar, Site};
+use crate::rng::Dice;
 use crate::succession;
 use crate::workload::{Agent, ChangeOutcome, OpCounter, Operator, connect};
 use parking_lot::Mutex;

@@ -1,18 +1,18 @@
 //! Recognizes keys in text, for `scan`, `import --move`, `mcp import` and masking.
 
-pub(crate) mod everyday;
+mod file_kind;
+mod key_formats;
 pub mod key_names;
-mod known;
-pub mod named;
-mod place;
+pub(crate) mod ordinary_text;
 mod settings;
+pub mod variables;
 mod vendors;
 
 use std::ops::Range;
 
-pub use everyday::is_ordinary_text;
-pub use known::Forms;
-pub use place::Place;
+pub use file_kind::Place;
+pub use key_formats::Forms;
+pub use ordinary_text::is_ordinary_text;
 
 /// The comments that mark a line as a false positive.
 const ALLOW_COMMENTS: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
@@ -163,8 +163,8 @@ fn is_placeholder(text: &str) -> bool {
     let lowercase = text.to_ascii_lowercase();
     PLACEHOLDER_WORDS.iter().any(|word| lowercase.contains(word))
         || REFERENCE_PREFIXES.iter().any(|word| lowercase.starts_with(word))
-        || named::is_reference(text)
-        || named::is_sample(text)
+        || variables::is_reference(text)
+        || variables::is_sample(text)
         || text
             .strip_prefix('$')
             .is_some_and(|name| is_ordinary_text(name.as_bytes()))

@@ -6,7 +6,7 @@
 
 mod encodings;
 mod patterns;
-mod starts;
+mod prefilter;
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use encodings::View;
 use patterns::{Automaton, SearchState};
-use starts::Prefilter;
+use prefilter::Prefilter;
 
 /// Minimum length of a masked value in bytes. Masking the value `1` would hide every `1` in the output, and so reveal
 /// the value.

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::encodings::{Reader, View};
 use super::{MASKED_BYTES_MIN, MASKED_LINE_BYTES_MIN};
-use crate::forms::everyday::is_everyday_line;
+use crate::forms::ordinary_text::is_everyday_line;
 
 /// All texts to find in one view, as an Aho-Corasick automaton: the search is linear, however many texts there are. A
 /// large value has thousands of lines, each masked on its own.

@@ -10,9 +10,9 @@
 //! [`sandbox`] can keep it from the files and memory of this program.
 
 mod copy;
+pub mod descendants;
 mod group;
 mod leader;
-pub mod left;
 pub mod lines;
 mod messages;
 mod ready;

@@ -25,8 +25,8 @@ use symbolon_wire::v1;
 
 use super::agent::find;
 use super::forks;
+use super::generated_policies::PolicyChange;
 use super::issuer;
-use super::made_policies::PolicyChange;
 use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, whom};
 use crate::verbs::command::{Saving, SignedChange, submit_or_save};
 use crate::verbs::policy::in_force;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::IsTerminal as _;
 
-use symbolon_cli_common::agree::answer;
+use symbolon_cli_common::confirmation::answer;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;

@@ -11,7 +11,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect_for_long, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{brief, ms, parse_duration, time};
-use symbolon_cli_common::{agree, passphrase};
+use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
 use symbolon_wire::rights::MINUTES_MAX;
 use symbolon_wire::{Code, v1};
@@ -156,7 +156,7 @@ async fn decide(
         }));
         if is_approval {
             let question = format!("Approve this for {}?", humantime::format_duration(term));
-            agree::to(&question).map_err(|error| {
+            confirmation::to(&question).map_err(|error| {
                 error.next(
                     "the answer is the whole word yes; to approve without a question, name the agent and the paths",
                 )

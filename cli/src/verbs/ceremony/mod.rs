@@ -7,7 +7,7 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::agree;
+use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
 use symbolon_cli_common::limits::CEREMONY_PAUSE;
 use symbolon_cli_common::output::{Record, counted, say};
@@ -141,7 +141,7 @@ async fn make(make: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<
             keys.needed,
             keys.holders.len()
         );
-        if agree::answer(&question)? != "yes" {
+        if confirmation::answer(&question)? != "yes" {
             return Err(usage("nothing was changed").next(next));
         }
     }

@@ -11,13 +11,13 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{endpoint, identity};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::{agree, failure};
+use symbolon_cli_common::{confirmation, failure};
 use symbolon_client::{Endpoint, Identity, Invitation};
-use symbolon_gateway::ask::served_by;
+use symbolon_gateway::request::served_by;
 use symbolon_gateway::roles::Contact;
 use symbolon_settings::text::shell_words;
 
-use super::rights::GATEWAYS;
+use super::permissions::GATEWAYS;
 use super::{Place, listen};
 use crate::verbs::join;
 use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, programs};
@@ -114,7 +114,7 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
         listen(socket).await?;
     }
     if is_running && !args.yes {
-        agree::to(&format!("Write {}, and start it?", unit.display()))?;
+        confirmation::to(&format!("Write {}, and start it?", unit.display()))?;
     }
     let file = match who {
         GatewayIdentity::Joined(file) => file,

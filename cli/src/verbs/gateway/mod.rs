@@ -1,7 +1,7 @@
 //! `gateway`: the daemon near the databases, which creates accounts for leases and rotates passwords that are due.
 
 mod install;
-pub(super) mod rights;
+pub(super) mod permissions;
 
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 

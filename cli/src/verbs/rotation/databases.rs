@@ -13,14 +13,14 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::values::{self, Hidden, Source};
+use symbolon_gateway::gateway_policy::Rights;
 use symbolon_gateway::records::{Cluster, failed, told};
-use symbolon_gateway::rights::Rights;
 use symbolon_gateway::roles::{Gateways, path_of};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use super::{all, publish_overdue};
-use crate::verbs::gateway::rights::{self, Signed};
+use crate::verbs::gateway::permissions::{self, Signed};
 use crate::verbs::lease::{drop_remaining_accounts, lent_accounts};
 
 #[derive(Debug, Subcommand)]
@@ -59,7 +59,7 @@ pub(crate) struct Add {
     #[arg(value_name = "URL")]
     url: String,
     /// Gateway that serves this database; for a new gateway, an invitation is printed
-    #[arg(long, value_parser = rights::name, value_name = "NAME")]
+    #[arg(long, value_parser = permissions::name, value_name = "NAME")]
     gateway: Option<String>,
     /// Read replica whose sessions must be considered too (repeatable); `none` clears the list
     #[arg(long, value_name = "HOST:PORT")]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{By, Rotation, change, database, rotation, rotation_path};
-use symbolon_accounts::turn::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
+use symbolon_accounts::rotation::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
@@ -17,16 +17,16 @@ use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_cli_common::times::{brief, parse_duration, time};
 use symbolon_client::MetadataChange;
+use symbolon_gateway::gateway_policy::Rights;
 use symbolon_gateway::metrics::of_rotations;
 use symbolon_gateway::overdue::{LATE_MS, RotationScope};
 use symbolon_gateway::records::{Cluster, failed};
-use symbolon_gateway::rights::Rights;
 use symbolon_gateway::rotations::{self, Times, ended};
 use symbolon_run::restart::LEAKED;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
-use crate::verbs::gateway::rights::{self, Signed};
+use crate::verbs::gateway::permissions::{self, Signed};
 
 /// The systemd timer unit that `rotation install` writes.
 pub(super) const TIMER: &str = "symbolon-rotation.timer";
@@ -104,7 +104,7 @@ pub(crate) struct Add {
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     every: Duration,
     /// Gateway that runs the program; for a new gateway, an invitation is printed
-    #[arg(long, conflicts_with = "database", value_parser = rights::name, value_name = "NAME")]
+    #[arg(long, conflicts_with = "database", value_parser = permissions::name, value_name = "NAME")]
     gateway: Option<String>,
     #[command(flatten)]
     signed: Signed,

@@ -2,9 +2,9 @@
 
 mod accounts;
 mod defaults;
-mod kept;
 mod leases;
 mod membership;
+mod password_hash;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;

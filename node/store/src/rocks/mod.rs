@@ -3,9 +3,9 @@
 //! Every write goes into one write-ahead log and is visible at once; only the sync queue ([`queue`]) makes it durable.
 //! Applied batches are written without a sync: after a crash they are applied again from the log.
 
+mod directory;
 pub(crate) mod fault;
-mod folder;
-mod kept_state;
+mod frozen;
 pub(crate) mod open;
 mod queue;
 
@@ -25,9 +25,9 @@ use crate::limits::{
     BLOCK_CACHE_BYTES, MEMTABLE_BLOCK_BYTES, MEMTABLE_BYTES, MEMTABLE_BYTES_EACH, MERGED_FILES, OPEN_FILES_MAX,
     WAL_BYTES_MAX,
 };
+use directory::create_dir_durably;
 use fault::{io, missing};
-use folder::create_dir_durably;
-use kept_state::Marks;
+use frozen::Marks;
 use open::Database;
 use queue::SyncQueue;
 

@@ -63,7 +63,7 @@ fn missing(release: &Release, leaves: &[Leaf]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{history, release};
+    use super::super::fixtures::{history, release};
     use super::*;
 
     fn leaf() -> Leaf {

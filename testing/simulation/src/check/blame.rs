@@ -19,7 +19,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{applied, history};
+    use super::super::fixtures::{applied, history};
     use super::*;
 
     #[test]

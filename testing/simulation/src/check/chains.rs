@@ -39,7 +39,7 @@ fn compare(known: &mut BTreeMap<u64, (u16, Hash)>, of: &str, node: u16, index: u
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{applied, history};
+    use super::super::fixtures::{applied, history};
     use super::*;
 
     #[test]

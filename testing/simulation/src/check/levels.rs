@@ -62,7 +62,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{KEY, history};
+    use super::super::fixtures::{KEY, history};
     use super::*;
 
     fn entry(index: u64, entry: Entry) -> EventKind {

@@ -213,7 +213,7 @@ struct Turn {
 }
 
 #[cfg(test)]
-pub(crate) mod broken {
+pub(crate) mod fixtures {
     //! Pieces of hand-made histories.
 
     use super::*;

@@ -39,7 +39,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{history, release, revoked_at_9};
+    use super::super::fixtures::{history, release, revoked_at_9};
     use super::*;
 
     fn with(releases: Vec<EventKind>) -> Vec<String> {

@@ -179,7 +179,7 @@ fn forged(events: &[Event]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{KEY, history};
+    use super::super::fixtures::{KEY, history};
     use super::*;
     use crate::grants::Grants;
     use symbolon_linearizability::secret::VersionChange as Alteration;

@@ -44,7 +44,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{changed, history, release, revoked_at_9};
+    use super::super::fixtures::{changed, history, release, revoked_at_9};
     use super::*;
     use crate::grants::Grants;
     use crate::history::ChangeKind;

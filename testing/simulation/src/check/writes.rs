@@ -109,7 +109,7 @@ fn destroyed(what: &EventKind) -> Option<(Key, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::broken::{KEY, history};
+    use super::super::fixtures::{KEY, history};
     use super::*;
 
     fn written() -> Vec<EventKind> {

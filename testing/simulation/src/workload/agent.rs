@@ -1,10 +1,10 @@
 //! An agent: writes, reads, deletes, undeletes and destroys versions.
 
 use super::{OpCounter, failed};
-use crate::dice::Dice;
+use crate::environment::Site;
 use crate::grants::Key;
 use crate::history::{Answer, Call, EventKind};
-use crate::site::Site;
+use crate::rng::Dice;
 use std::sync::Arc;
 use symbolon_client::{Client, Code, Identity, Level, Opened, PutOptions, Who, v1};
 use symbolon_crypto::Hash;

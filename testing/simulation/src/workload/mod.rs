@@ -11,10 +11,10 @@ pub(crate) use operator::{ChangeOutcome, OPERATORS, Operator};
 pub(crate) use probe::Probe;
 pub(crate) use symbolon_client::Level;
 
+use crate::environment::Site;
 use crate::error::RunError;
 use crate::history::Answer;
 use crate::limits::{COMMAND_LIFE, SUBMIT_WITHIN};
-use crate::site::Site;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

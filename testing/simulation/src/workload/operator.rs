@@ -1,11 +1,11 @@
 //! The operators: they register and remove agents and change policies, with the signatures that the roster requires.
 
 use super::{OpCounter, Probe, failed};
-use crate::dice::Dice;
+use crate::environment::Site;
 use crate::grants::{Grants, agent_name};
 use crate::history::{Answer, Call, ChangeKind, EventKind};
 use crate::limits::{COMMAND_LIFE, REQUEST_WITHIN};
-use crate::site::Site;
+use crate::rng::Dice;
 use bytes::Bytes;
 use std::sync::Arc;
 use symbolon_client::{Client, Code, Identity, Level};

@@ -1,7 +1,7 @@
 //! Asks one node: clients ask several, and some scenarios are about one.
 
+use crate::environment::Site;
 use crate::net::{IncomingRequest, NoAnswer, Party};
-use crate::site::Site;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;

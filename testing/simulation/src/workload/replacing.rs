@@ -3,8 +3,8 @@
 
 use super::Operator;
 use crate::cluster::Cluster;
+use crate::environment::spare_address;
 use crate::limits::{COMMAND_LIFE, SUBMIT_WITHIN};
-use crate::site::spare_address;
 use crate::world::stranger;
 use bytes::Bytes;
 use std::sync::Arc;

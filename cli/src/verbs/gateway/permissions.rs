@@ -11,16 +11,16 @@ use symbolon_cli_common::session::endpoint;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::ms;
 use symbolon_client::{Client, Invitation};
+use symbolon_gateway::gateway_policy::{MADE_BY, Rights};
 use symbolon_gateway::overdue;
-use symbolon_gateway::rights::{MADE_BY, Rights};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
+use crate::verbs::generated_policies::PolicyChange;
 use crate::verbs::join::invitation;
-use crate::verbs::made_policies::PolicyChange;
 use crate::verbs::saving::{Saving, deliver};
 
 /// The part of a gateway's SPIFFE ID before its name.

@@ -1,9 +1,9 @@
 //! The node's own state machine, with an observer that records each applied entry and its changes of the rights to
 //! read.
 
+use crate::environment::Site;
 use crate::grants::Grants;
 use crate::history::{ChangeKind, Entry, EventKind, RightsChange};
-use crate::site::Site;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;

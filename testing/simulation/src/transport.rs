@@ -1,9 +1,9 @@
 //! The ways between members, and from clients to them: what QUIC does on real machines.
 
+use crate::environment::Site;
 use crate::grants::Key;
 use crate::history::{EventKind, Moment, Release};
 use crate::net::{IncomingRequest, Net, NoAnswer, NodeResponse, Party, Serve, Serving};
-use crate::site::Site;
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use futures::future::BoxFuture;

@@ -1,8 +1,8 @@
 //! The helper's side of fragment repair (docs/specs/repair.md). The parts that this node sends are masked. They reveal
 //! a fragment only together with the parts of all other helpers, and then only the fragment of the requesting node.
 
+use crate::fragment_inventory::is_readable;
 use crate::fragments::{CheckFault, own_fragment, unproven_fragment};
-use crate::holdings::is_readable;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, error};
 use std::collections::BTreeMap;

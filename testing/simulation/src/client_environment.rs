@@ -1,7 +1,7 @@
 //! What surrounds clients: the simulated clock, and connections over the simulated network.
 
+use crate::environment::Site;
 use crate::net::{IncomingRequest, Net, NoAnswer, Party};
-use crate::site::Site;
 use crate::workload::OPERATORS;
 use bytes::Bytes;
 use futures::future::BoxFuture;

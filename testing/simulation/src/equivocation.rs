@@ -1,8 +1,8 @@
 //! A two-faced node: it shows each other node a boot of its own, and under it agrees with whatever that node believes.
 
+use crate::environment::Site;
 use crate::hardware::{Hardware, Keys};
 use crate::history::EventKind;
-use crate::site::Site;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

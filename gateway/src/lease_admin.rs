@@ -4,9 +4,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_client::{Client, Code, Error};
 
-use crate::ask::Request;
 use crate::messages::{LIST_MARK, LOOKUP_PATH, LeaseId, LeaseRequest, REVOKE_PATH};
 pub use crate::messages::{Listed, Listing};
+use crate::request::Request;
 use crate::roles::{Gateways, parse, path_of};
 
 /// Lists the leases of a database.

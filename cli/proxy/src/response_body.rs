@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, header};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep};
 
-use crate::bound::{ActiveKey, Bound, aborted};
+use crate::bound_service::{ActiveKey, Bound, aborted};
 use crate::exchange::Exchange;
 use crate::limits::FLUSH_DELAY;
 use crate::mask::{Mask, Stream};

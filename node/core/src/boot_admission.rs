@@ -2,7 +2,7 @@
 //! question for them. It also notices when a newer boot of this node replaces it
 //! (docs/contributing/design/boot-and-restore.md).
 
-use crate::copies;
+use crate::duplicate_processes;
 use crate::member::{Member, Standing, error};
 use crate::start::{StartError, store_boot_counter};
 use crate::succession::check_boot;
@@ -215,7 +215,9 @@ pub(crate) async fn answer(
         let message = format!("node {} {}", member.node, member.standing().reason());
         return peer_response::Result::Error(error(code, message, ""));
     }
-    if member.fences.newest(node).as_ref() != Some(asker) && copies::is_duplicate(member, node, asker).await {
+    if member.fences.newest(node).as_ref() != Some(asker)
+        && duplicate_processes::is_duplicate(member, node, asker).await
+    {
         let message = format!(
             "the process of node {node} that started first answers node {}",
             member.node

@@ -10,7 +10,7 @@ use symbolon_devcluster::limits::READY_WITHIN;
 use symbolon_wire::Code;
 use tokio::task::JoinSet;
 
-use super::stage::ensure;
+use super::runner::ensure;
 use super::story::{World, client, secret};
 
 /// How long the load lasts before the kill, and after it.

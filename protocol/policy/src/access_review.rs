@@ -3,9 +3,9 @@
 
 use cedar_policy::{EntityTypeName, Policy, PrincipalConstraint, ResourceConstraint};
 
+use crate::attributes::AttributeSet;
 use crate::decision::{DecisionError, PolicyRef};
 use crate::evaluate::PreparedRequest;
-use crate::needs::AttributeSet;
 use crate::request::{Action, Context, Principal, PrincipalKind, Request, Resource};
 use crate::schema::EntityKind;
 use crate::set::{PolicySet, scope_text};

@@ -6,7 +6,7 @@ use crate::answers::{Answer, Answering};
 use crate::attempts::Attempts;
 use crate::member::{Member, error, unknown_key};
 use crate::requests::Client;
-use crate::volume::Volume;
+use crate::secrets_per_hour::Volume;
 use crate::watchers::Watchers;
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -12,9 +12,9 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::references::{ConfirmedReferences, MARK, PREFIX, has_references, is_marked, target};
 use symbolon_cli_common::session::{connect_for_long, secret_path};
 use symbolon_cli_common::settings::{Settings, dev_folder};
-use symbolon_cli_common::{agree, names};
+use symbolon_cli_common::{confirmation, names};
 use symbolon_client::{Client, MetadataChange};
-use symbolon_proxy::forms::named::holds_key;
+use symbolon_proxy::forms::variables::holds_key;
 use symbolon_proxy::forms::{Forms, KeyMatch, Place, is_ordinary_text};
 use symbolon_run::bindings;
 use symbolon_run::bindings::Binding;
@@ -131,7 +131,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         say(&format!("warning: {}", printable(&warning)));
     }
     if !import.yes {
-        agree::to(&format!(
+        confirmation::to(&format!(
             "Move {} out of {file_name}?",
             counted(keys.len(), "key", "keys")
         ))?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
-use symbolon_cli_common::agree::answer;
+use symbolon_cli_common::confirmation::answer;
 use symbolon_cli_common::consent::Consents;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::progress::while_waiting;

@@ -2,11 +2,11 @@
 
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
+use crate::failure_summary::{AttemptSummary, error_from_failures};
 use crate::node::{Failure, Node};
 use crate::query::{FromAnswer, ask, encode};
 use crate::random;
 use crate::round::{Event, Round};
-use crate::verdict::{AttemptSummary, error_from_failures};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,8 +17,8 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Options};
 use symbolon_consensus::StoreFault;
 
+use super::directory::{create_dir_durably, sync_directory};
 use super::fault::{file, io};
-use super::folder::{create_dir_durably, sync_directory};
 use super::open::Database;
 use super::{add_memory_usage, descriptors};
 use crate::engine::{MemoryUsage, Pair, Read, RetainedState, Space};
